@@ -300,7 +300,7 @@ fn network() -> HostNetwork {
         "" => HostNetwork::default().host_name,
         name => canonical_host_name(name, &read("/etc/hosts")).to_string(),
     };
-    HostNetwork { host_name, has_ipv6: !read("/proc/net/if_inet6").is_empty() }
+    HostNetwork::of_machine(host_name, !read("/proc/net/if_inet6").is_empty())
 }
 
 fn begin_logging(format: LogFormat, filter: Option<&str>) -> anyhow::Result<()> {

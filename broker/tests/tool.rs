@@ -171,7 +171,8 @@ fn every_commented_line_of_the_sample_configuration_is_valid() {
     let args = ["check", "--data-dir", "data", "--cpus", "none"];
     let (code, out, err) = outputs(&mut with_file(&Dir::fresh(), &text, &args));
     assert_eq!(code, 0);
-    let expected = ["no active controller", "io_uring is not available"];
+    let expected =
+        ["no active controller", "io_uring is not available", "it is bound to 127.0.0.1"];
     assert!(err.lines().all(|line| expected.iter().any(|it| line.contains(it))), "{err}");
     assert!(out.contains("the cluster was NOT checked"), "{out}");
     assert!(out.contains("4 shards with 1024 MiB each"), "{out}");

@@ -64,14 +64,18 @@ pub fn connect(to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
 /// The address from which this machine sends along its default route, if it has such a route.
 pub fn own_ip() -> Option<IpAddr> {
     crate::seam::simulated!(sim::own_ip());
-    // Connecting a UDP socket chooses a route, and sends nothing. The destinations are reserved for
-    // documentation (RFC 5737 and RFC 3849).
-    let source = |any: &str, far: &str| {
-        let socket = UdpSocket::bind(any).ok()?;
-        socket.connect(far).ok()?;
-        Some(socket.local_addr().ok()?.ip())
-    };
-    source("0.0.0.0:0", "203.0.113.1:9").or_else(|| source("[::]:0", "[2001:db8::1]:9"))
+    // The destinations are reserved for documentation (RFC 5737 and RFC 3849).
+    let far = ["203.0.113.1", "2001:db8::1"];
+    far.into_iter().find_map(|far| source_address(far.parse().ok()?))
+}
+
+/// The address from which this machine sends to `destination`, if it has a route there.
+pub fn source_address(destination: IpAddr) -> Option<IpAddr> {
+    // Connecting a UDP socket chooses a route, and sends nothing.
+    let socket =
+        UdpSocket::bind(if destination.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    socket.connect((destination, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 /// Looks `host` up on a new thread, so that a slow name delays no other name. That thread calls

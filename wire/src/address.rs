@@ -17,6 +17,12 @@ impl Address {
         (self.host.clone(), self.port)
     }
 
+    /// Whether a host leads every machine to itself, as `localhost` and `127.0.0.1` do.
+    pub fn is_loopback_host(host: &str) -> bool {
+        let is_loopback = |ip: std::net::IpAddr| ip.to_canonical().is_loopback();
+        host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_loopback)
+    }
+
     /// Reads `HOST:PORT`.
     pub fn parse(text: &str) -> Option<Address> {
         let (host, port) = text.trim().rsplit_once(':')?;

@@ -85,11 +85,17 @@ pub fn handle(
     };
     if body.topics.is_some_and(|topics| topics.is_empty()) {
         return HandlerOutcome::Diagnose(request.respond_later(
-            move |HealthFindings { problems, warnings, shards }| DescribeLogDirsResponse {
-                shards,
-                problems,
-                warnings,
-                ..describe(Vec::new())
+            move |HealthFindings { problems, warnings, unreachable_brokers, shards }| {
+                DescribeLogDirsResponse {
+                    unreachable_brokers: unreachable_brokers
+                        .iter()
+                        .map(|other| other.problem())
+                        .collect(),
+                    shards,
+                    problems,
+                    warnings,
+                    ..describe(Vec::new())
+                }
             },
         ));
     }

@@ -276,6 +276,28 @@ impl Admin {
         Ok(cluster.cluster_authorized_operations & MAY_DESCRIBE != 0)
     }
 
+    /// A sentence about each running broker that other brokers cannot reach. An Apache broker does
+    /// not tell whom it cannot reach.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub fn unreachable_brokers(&mut self) -> Result<Vec<String>> {
+        let cluster = self.with_any(describe_brokers)?;
+        let brokers =
+            Vec::from_iter(cluster.brokers.iter().map(|described| broker(described, &[])));
+        Ok(unreachable_brokers(&self.ask_running(&brokers)))
+    }
+
+    /// The reports of the `brokers` that are not fenced, by ascending id.
+    fn ask_running(&self, brokers: &[BrokerStatus]) -> Vec<BrokerReport> {
+        let running = Vec::from_iter(brokers.iter().filter(|broker| !broker.is_fenced));
+        let bootstrap = &self.bootstrap;
+        let mut reports =
+            threads::map(running.len(), running, |broker| BrokerReport::ask(bootstrap, broker));
+        reports.sort_by_key(|report| report.id);
+        reports
+    }
+
     fn status_with(&mut self, quorum: Result<QuorumInfo>) -> Result<ClusterStatus> {
         let cluster = self.with_any(describe_brokers)?;
         let topics = self.layout(&[])?;
@@ -313,16 +335,14 @@ impl Admin {
             Some(UnhealthyPartition { topic, partition: it.partition, health: it.health, problem })
         });
         let mut brokers = Vec::from_iter(cluster.brokers.iter().map(|it| broker(it, &topics)));
-        let running = Vec::from_iter(brokers.iter().filter(|it| !it.is_fenced));
-        let bootstrap = &self.bootstrap;
-        let mut reports =
-            threads::map(running.len(), running, |it| BrokerReport::ask(bootstrap, it));
-        reports.sort_by_key(|it| it.id);
+        let reports = self.ask_running(&brokers);
         for broker in &mut brokers {
             let report = reports.iter().find(|it| it.id == broker.id);
             broker.load = report.and_then(|it| it.load);
         }
+        // The causes come first. The partitions' problems name the brokers that suffer from them.
         problems.splice(..0, reports.iter().filter_map(|it| it.write_problem.clone()));
+        problems.splice(..0, unreachable_brokers(&reports));
         problems.extend(merged(&reports, |it| &it.problems));
         let plan = quorum.as_ref().ok().and_then(|_| self.with_any(read_plan).ok());
         let plan = plan.as_ref().and_then(PlanProgress::of);
@@ -353,6 +373,8 @@ struct BrokerReport {
     /// The reasons of its `/health`. An Apache broker has none.
     problems: Vec<String>,
     warnings: Vec<String>,
+    /// A sentence about each other broker that it cannot reach.
+    unreachable_brokers: Vec<String>,
     load: Option<BrokerLoad>,
 }
 
@@ -374,10 +396,19 @@ impl BrokerReport {
             // The advertised address may not be meant for this machine.
             Err(_) => None,
         };
-        let DescribeLogDirsResponse { problems, warnings, shards, .. } =
+        let is_silent = outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::CannotConnect);
+        let DescribeLogDirsResponse { problems, mut warnings, unreachable_brokers, shards, .. } =
             outcome.unwrap_or_default();
+        warnings.retain(|warning| !unreachable_brokers.contains(warning));
+        if is_silent && what.is_none() {
+            warnings.push(format!(
+                "This machine cannot connect to its address {address}, so clients here cannot use \
+                 its partitions."
+            ));
+        }
         let write_problem = what.map(|what| format!("Broker {id} {what}. See its /health."));
-        BrokerReport { id: *id, write_problem, problems, warnings, load: BrokerLoad::of(&shards) }
+        let load = BrokerLoad::of(&shards);
+        BrokerReport { id: *id, write_problem, problems, warnings, unreachable_brokers, load }
     }
 }
 
@@ -391,18 +422,32 @@ fn write_problem(response: &DescribeLogDirsResponse) -> Option<String> {
         .then(|| format!("has log directories that are offline: {}", paths.join(", ")))
 }
 
-/// Each of the reports' `texts` once, behind the ids of the brokers that say it.
-fn merged(reports: &[BrokerReport], texts: fn(&BrokerReport) -> &Vec<String>) -> Vec<String> {
+/// Each of the reports' `texts` once, with the brokers that say it, as in `Brokers 1, 2`.
+fn by_text(
+    reports: &[BrokerReport],
+    texts: fn(&BrokerReport) -> &Vec<String>,
+) -> impl Iterator<Item = (&str, String)> {
     let mut by_text = BTreeMap::<&str, Vec<String>>::new();
     for report in reports {
         for text in texts(report) {
             by_text.entry(text).or_default().push(report.id.to_string());
         }
     }
-    let lines = by_text.into_iter().map(|(text, ids)| {
-        format!("{} {}: {text}", if ids.len() == 1 { "Broker" } else { "Brokers" }, ids.join(", "))
-    });
-    lines.collect()
+    by_text.into_iter().map(|(text, ids)| {
+        (text, format!("{} {}", if ids.len() == 1 { "Broker" } else { "Brokers" }, ids.join(", ")))
+    })
+}
+
+/// Each of the reports' `texts` once, behind the ids of the brokers that say it.
+fn merged(reports: &[BrokerReport], texts: fn(&BrokerReport) -> &Vec<String>) -> Vec<String> {
+    by_text(reports, texts).map(|(text, brokers)| format!("{brokers}: {text}")).collect()
+}
+
+/// A sentence about each broker that others cannot reach. It begins with that broker, because the
+/// fault is probably there.
+fn unreachable_brokers(reports: &[BrokerReport]) -> Vec<String> {
+    let found = by_text(reports, |report| &report.unreachable_brokers);
+    found.map(|(text, brokers)| format!("{text} Seen by: {}.", brokers.to_lowercase())).collect()
 }
 
 /// All partitions, each with the name of its topic.

@@ -93,7 +93,7 @@ impl Error {
     }
 
     /// The message without the advice to look at the cluster's status.
-    pub(crate) fn reason(&self) -> &str {
+    pub fn reason(&self) -> &str {
         self.message.trim_end_matches(SEE_STATUS)
     }
 

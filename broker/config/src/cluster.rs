@@ -43,6 +43,9 @@ pub struct ClusterConfig {
     pub controllers: Vec<Address>,
     /// `inter.broker.listener.name`: the listener through which this broker reaches the others.
     pub listener: String,
+    /// What this broker advertises for that listener, if it is a loopback address although no
+    /// controller but its own is on this machine.
+    pub misplaced_loopback: Option<Address>,
     /// The security protocol of the controllers' listener.
     pub controller_protocol: SecurityProtocol,
     /// How to connect to other brokers. Present if the inter-broker listener has TLS, unless this
@@ -192,6 +195,7 @@ pub(crate) fn resolve(
     ClusterConfig {
         controllers,
         listener,
+        misplaced_loopback: None,
         controller_protocol: super::listeners::controller_protocol(sources),
         broker_tls: None,
         controller_tls: None,

@@ -8,13 +8,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ringlog_wire::sasl::Secret;
+use ringlog_wire::security::SecurityProtocol;
 
 use crate::error::{InvalidValue, invalid};
 use crate::flags::{ConsoleFlag, RegistryFlag};
 use crate::listeners;
 use crate::listeners::{Listener, ListenerId};
 use crate::origin::ConfigReport;
-use crate::sources::ConfigInputs;
+use crate::sources::{self, ConfigInputs};
 use crate::tls::TlsListeners;
 use crate::web;
 
@@ -75,6 +76,56 @@ pub enum RegistryAccess {
     Off,
 }
 
+/// Why a registry that is not off answers every request with 403.
+pub const REGISTRY_CLOSED: &str = "The schema registry is closed, because it would be more open \
+    than the broker. Bind --http-listen to the address of a listener for clients, as in \
+    --http-listen HOST:9644. If that listener has TLS, write https:// before the address.";
+
+/// The Kafka listeners whose logins the schema registry offers, because its clients could reach
+/// them too. Without any, the registry is closed.
+#[derive(Clone, Debug, Default)]
+pub struct RegistryListeners {
+    /// For clients that connect to the HTTP port themselves.
+    pub direct: Vec<ListenerId>,
+    /// For requests through a proxy, which may come from anywhere.
+    pub proxied: Vec<ListenerId>,
+}
+
+impl RegistryListeners {
+    fn new(
+        listen: HttpListen,
+        listeners: &[Listener],
+        inter_broker: &str,
+        access: RegistryAccess,
+    ) -> RegistryListeners {
+        let is_secured = |listener: &Listener| listener.protocol != SecurityProtocol::Plaintext;
+        let has_security = listeners.iter().any(is_secured);
+        let http_ip = listen.address.ip().to_canonical();
+        let is_encrypted = listen.has_tls || http_ip.is_loopback();
+        // An operator who opens the registry of an open broker has chosen its addresses too.
+        let is_opened = access == RegistryAccess::Open && !has_security;
+        let reachable_from = |ip: IpAddr| {
+            let mut found = Vec::new();
+            for (id, listener) in (0..).map(ListenerId).zip(listeners) {
+                let bound = listener.address.ip().to_canonical();
+                let is_reachable = is_opened
+                    || ip.is_loopback()
+                    || ip == bound
+                    || bound.is_unspecified() && (bound.is_ipv6() || ip.is_ipv4());
+                // In a secured cluster, often only a firewall guards the listener between brokers.
+                let is_private =
+                    has_security && listeners.len() > 1 && listener.name == inter_broker;
+                if is_reachable && !is_private && (is_encrypted || !listener.protocol.has_tls()) {
+                    found.push(id);
+                }
+            }
+            found
+        };
+        let proxy_ip = if http_ip.is_loopback() { Ipv4Addr::UNSPECIFIED.into() } else { http_ip };
+        RegistryListeners { direct: reachable_from(http_ip), proxied: reachable_from(proxy_ip) }
+    }
+}
+
 /// The settings of the console and the schema registry.
 #[derive(Clone, Debug)]
 pub struct ConsoleConfig {
@@ -86,6 +137,8 @@ pub struct ConsoleConfig {
     pub hosts: Vec<String>,
     /// Who may change the broker's own schema registry.
     pub registry: RegistryAccess,
+    /// Whose logins that registry offers.
+    pub registry_listeners: RegistryListeners,
     /// The address of an outside schema registry, which may hold a password.
     pub schema_registry: Option<Secret>,
 }
@@ -166,7 +219,26 @@ pub(crate) fn resolve(
         (RegistryFlag::Auto | RegistryFlag::Login, _) => RegistryAccess::Login,
         (RegistryFlag::Off, _) => RegistryAccess::Off,
     };
-    (listen, ConsoleConfig { access, is_automatic, hosts, registry, schema_registry })
+    let registry_listeners = listen
+        .map(|listen| RegistryListeners::new(listen, listeners, inter_broker, registry))
+        .unwrap_or_default();
+    let is_wanted = matches!(flags.registry, Some(RegistryFlag::Open | RegistryFlag::Login));
+    if is_wanted
+        && listen.is_some()
+        && !listeners.is_empty()
+        && registry_listeners.direct.is_empty()
+    {
+        report.problem(origins.of("--registry"), REGISTRY_CLOSED);
+    }
+    let console = ConsoleConfig {
+        access,
+        is_automatic,
+        hosts,
+        registry,
+        registry_listeners,
+        schema_registry,
+    };
+    (listen, console)
 }
 
 fn outside_registry(sources: &ConfigInputs, report: &mut ConfigReport) -> Option<Secret> {
@@ -183,7 +255,7 @@ fn listen(text: Option<&str>, has_tls: bool) -> Result<Option<HttpListen>, Inval
         return Ok(None);
     }
     let with_host = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.into() };
-    let address = listeners::look_up(with_host).map_err(|why| {
+    let address = sources::look_up(with_host).map_err(|why| {
         invalid!("expected HOST:PORT such as {LISTEN_DEFAULT}, or none, found {text:?}: {why}")
     })?;
     Ok(Some(HttpListen { address, is_explicit: true, has_tls }))

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+mod default_listener;
 mod directory;
 mod environment;
 mod error;
@@ -48,6 +49,7 @@ use ringlog_partition::datadir::DataDirUser;
 use ringlog_shard::cgroup::CgroupLimits;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
+use ringlog_wire::Address;
 
 use self::cluster::ControllerConfig;
 use self::error::invalid;
@@ -56,7 +58,10 @@ pub use self::flags::{
     ConsoleFlag, DurabilityFlag, FetchPath, Flags, IoBackend, IoMode, LogFormat, RegistryFlag,
     ReplicationMode, ShardBalancing, retired_option,
 };
-pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen, RegistryAccess};
+pub use self::http::{
+    ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen, REGISTRY_CLOSED, RegistryAccess,
+    RegistryListeners,
+};
 pub use self::ids::random_uuid;
 pub use self::listeners::{Listener, ListenerId};
 pub use self::memory::check_machine;
@@ -250,15 +255,19 @@ impl MembershipConfig {
         let is_single_node = matches!(role, NodeRole::SingleNode);
         let is_own_quorum = is_single_node || matches!(role, NodeRole::OnlyVoter(_));
         let listed = role.listed_address(node_id);
+        let place = default_listener::ClusterPlace::of(&role, node_id);
         let (mut controllers, own) = role.into_controllers();
+        let others = controllers.iter().filter(|address| Some(*address) != listed.as_ref());
+        let others = Vec::from_iter(others.cloned());
         let is_broker = own.as_ref().is_none_or(|own| own.is_broker);
         let combined = own.as_ref().filter(|own| own.has_own_defaults && own.is_broker);
         let (listeners, inter_broker) = if is_broker {
-            listeners::resolve(sources, combined.and(listed.as_ref()).map(|it| &*it.host), report)
+            listeners::resolve(sources, &place, report)
         } else {
             listeners::check_controller_protocol(sources, report);
             Default::default()
         };
+        listeners::warn_of_loopback(sources, &listeners, &inter_broker, &others, report);
         let mut defaults = settings::resolve(sources, own.is_some(), is_single_node, report);
         if let Some(own) = combined {
             cluster::replicate_by_default(&mut defaults, own.voters.len());
@@ -268,7 +277,7 @@ impl MembershipConfig {
             own.filter(|own| own.voters.is_empty() && !own.has_own_defaults || listed.is_some());
         let mut controller = own.and_then(|own| {
             let ControllerRole { voters, bootstrap, .. } = own;
-            let controller = listeners::of_controller(sources, listed.as_ref(), report)?;
+            let controller = listeners::of_controller(sources, listed.as_ref(), &others, report)?;
             let address = controller.address?;
             let other = listeners.iter().find(|it| listeners::overlap(it.address, address));
             if let Some(Listener { name, .. }) = other {
@@ -293,6 +302,10 @@ impl MembershipConfig {
             report,
         );
         let mut cluster = cluster::resolve(sources, controllers, inter_broker, &defaults, report);
+        let advertised = listeners.iter().find(|listener| listener.name == cluster.listener);
+        cluster.misplaced_loopback = advertised.map(|own| own.advertised.clone()).filter(|own| {
+            Address::is_loopback_host(&own.host) && sources.network.are_all_elsewhere(&others)
+        });
         if !is_single_node {
             outgoing::resolve(sources, is_broker, &mut cluster, report);
         }
@@ -316,7 +329,7 @@ fn unlisted_controller(
             "has no effect on a single node. Give --voters to let other nodes join",
         );
     }
-    match listeners::of_controller(sources, None, &mut ConfigReport::default()) {
+    match listeners::of_controller(sources, None, &[], &mut ConfigReport::default()) {
         Some(configured) => ControllerConfig { address: None, ..configured },
         None => ControllerConfig::new("CONTROLLER".into(), None, first.advertised.clone()),
     }
@@ -596,8 +609,7 @@ pub fn parse_list(text: &str) -> Result<Vec<usize>, InvalidValue> {
 pub fn parse_bytes(text: &str) -> Result<u64, InvalidValue> {
     let malformed = || invalid!("expected a size such as 512M or 4G, found {text:?}");
     let upper = text.trim().to_ascii_uppercase();
-    let digits_end = upper.find(|c: char| !c.is_ascii_digit()).unwrap_or(upper.len());
-    let (digits, unit) = upper.split_at(digits_end);
+    let (digits, unit) = ringlog_wire::text::split_before(&upper, |c| !c.is_ascii_digit());
     let shift = match unit {
         "" | "B" => 0,
         "K" | "KB" | "KI" | "KIB" => 10,

@@ -5,16 +5,16 @@
 //! for.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ringlog_wire::Address;
 use ringlog_wire::security::SecurityProtocol;
 
 use crate::cluster::ControllerConfig;
+use crate::default_listener::{self, ClusterPlace};
 use crate::error::{InvalidValue, invalid};
 use crate::origin::{ConfigOrigin, ConfigReport, GivenValue, SourcePriority};
-use crate::sources::{ConfigInputs, HostNetwork, overrides};
+use crate::sources::{ConfigInputs, HostNetwork, look_up, overrides};
 
 /// The most listeners of a broker. Each takes a file descriptor on every shard.
 const LISTENERS_MAX: usize = 64;
@@ -63,14 +63,13 @@ struct ListenerEntries {
 }
 
 /// Returns the broker's listeners, and the name of the one through which brokers reach each other.
-/// `default_host` is this node's host in `--voters`.
 pub(crate) fn resolve(
     sources: &ConfigInputs,
-    default_host: Option<&str>,
+    place: &ClusterPlace,
     report: &mut ConfigReport,
 ) -> (Vec<Listener>, String) {
     let controllers = controller_names(sources);
-    let (mut bound, mut advertised) = choose(sources, default_host, report);
+    let (mut bound, mut advertised) = choose(sources, place, report);
     check_protocols(sources, bound.as_ref(), report);
     for entries in bound.iter_mut().chain(&mut advertised) {
         entries.items.retain(|entry| !controllers.contains(&entry.name));
@@ -105,7 +104,7 @@ pub(crate) fn resolve(
 /// it is malformed, and the second also if it is not given.
 fn choose(
     sources: &ConfigInputs,
-    default_host: Option<&str>,
+    place: &ClusterPlace,
     report: &mut ConfigReport,
 ) -> (Option<ListenerEntries>, Option<ListenerEntries>) {
     let name = named_for_brokers(sources).unwrap_or(PLAINTEXT.into());
@@ -149,12 +148,17 @@ fn choose(
             entries
         }
         (None, None, None) => {
-            // Kafka's default is open to other machines. Ringlog's own default is not.
-            let is_kafkas = sources.properties_file.is_some() || advertised.is_some();
-            let host = default_host.unwrap_or(if is_kafkas { "" } else { "127.0.0.1" });
-            let value = Address { host: host.into(), port: 9092 }.to_string();
+            let host = default_listener::of_broker(sources, place, advertised.is_some());
             let origin = ConfigOrigin::new("the default listener", SourcePriority::Default);
-            ListenerEntries::parse(GivenValue { value, origin }, Some(&name), report)
+            let given = |host| GivenValue {
+                value: Address { host, port: 9092 }.to_string(),
+                origin: origin.clone(),
+            };
+            let bound = ListenerEntries::parse(given(host.bound), Some(&name), report);
+            if let (None, Some(host)) = (&advertised, host.advertised) {
+                return (bound, ListenerEntries::parse(given(host), Some(&name), report));
+            }
+            bound
         }
     };
     (bound, advertised.and_then(|given| ListenerEntries::parse(given, None, report)))
@@ -240,13 +244,6 @@ fn bind_address(address: &Address, network: &HostNetwork) -> Result<SocketAddr, 
     }
 }
 
-/// The address of a host and a port. Of a name's addresses the first IPv4 address is taken, as by
-/// Kafka.
-pub(crate) fn look_up(address: impl ToSocketAddrs) -> io::Result<SocketAddr> {
-    let addresses = address.to_socket_addrs()?;
-    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| io::Error::other("it has no address"))
-}
-
 /// Whether two listeners would accept the same connections.
 pub(crate) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let shares_ip =
@@ -324,6 +321,36 @@ impl<'a> AdvertisedOverrides<'a> {
     }
 }
 
+/// Warns of listeners that other machines are told about, or will need, and cannot reach. A tunnel
+/// or a proxy can make such a listener work, so it does not stop the start. `others` are the
+/// addresses of the other controllers.
+pub(crate) fn warn_of_loopback(
+    sources: &ConfigInputs,
+    listeners: &[Listener],
+    inter_broker: &str,
+    others: &[Address],
+    report: &mut ConfigReport,
+) {
+    for Listener { name, address, advertised, .. } in listeners {
+        if !address.ip().is_loopback() {
+            continue;
+        }
+        let is_needed =
+            name == inter_broker && default_listener::has_remote(&sources.network, others);
+        let is_promised = !sources.network.is_loopback(&advertised.host);
+        if is_needed || is_promised {
+            let why = format!(
+                "other machines cannot reach the listener {name}, because it is bound to {}. To \
+                 let them, listen on all addresses, as in {name}://:{}, and name this machine with \
+                 --advertised-host",
+                address.ip(),
+                address.port()
+            );
+            report.warn(sources.origins.of("--listen"), why);
+        }
+    }
+}
+
 fn inter_broker_name(
     sources: &ConfigInputs,
     bound: &ListenerEntries,
@@ -353,10 +380,11 @@ fn inter_broker_name(
 }
 
 /// The controller with its listener, but without its quorum and its TLS. `listed` is this node's
-/// address among the voters.
+/// address among the voters, and `others` are those of the other controllers.
 pub(crate) fn of_controller(
     sources: &ConfigInputs,
     listed: Option<&Address>,
+    others: &[Address],
     report: &mut ConfigReport,
 ) -> Option<ControllerConfig> {
     let name = controller_name(sources);
@@ -371,8 +399,12 @@ pub(crate) fn of_controller(
     let option = sources.option("--controller-listen", sources.flags.controller_listen.as_ref());
     let option = option.and_then(|it| ListenerEntries::parse(it, Some(&name), report));
     let option = option.map(|mut it| (it.items.remove(0).address, it.origin));
-    let of_voters = listed.map(|address| (address.clone(), sources.origins.of("--voters")));
-    let Some((bound, origin)) = option.or_else(|| find("listeners")).or(of_voters) else {
+    let of_voters = || {
+        let own = listed?;
+        let host = default_listener::of_voter(&sources.network, own, others).bound;
+        Some((Address { host, port: own.port }, sources.origins.of("--voters")))
+    };
+    let Some((bound, origin)) = option.or_else(|| find("listeners")).or_else(of_voters) else {
         let why =
             format!("a controller needs a listener. Give this flag, or add {name} to listeners");
         report.problem("--controller-listen", why);
@@ -384,7 +416,19 @@ pub(crate) fn of_controller(
         advertised.host =
             sources.flags.advertised_host.clone().unwrap_or(sources.network.host_name.clone());
     }
-    let address = report.check(origin, bind_address(&bound, &sources.network))?;
+    let address = report.check(&origin, bind_address(&bound, &sources.network))?;
+    if bound.host == advertised.host
+        && default_listener::is_loopback_only_here(&sources.network, &bound.host, others)
+    {
+        let why = format!(
+            "on this machine, {} stands for {}, which the other controllers cannot reach. Listen \
+             on all addresses, as in {name}://:{}, or correct the name in /etc/hosts",
+            bound.host,
+            address.ip(),
+            bound.port
+        );
+        report.problem(origin, why);
+    }
     Some(ControllerConfig::new(name, Some(address), advertised))
 }
 

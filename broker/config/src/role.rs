@@ -173,7 +173,8 @@ fn only_controller(
     sources: &ConfigInputs,
     lists: Vec<(Vec<ControllerAddress>, GivenValue)>,
 ) -> NodeRole {
-    if lists.is_empty() || of_controller(sources, None, &mut ConfigReport::default()).is_none() {
+    if lists.is_empty() || of_controller(sources, None, &[], &mut ConfigReport::default()).is_none()
+    {
         return NodeRole::SingleNode;
     }
     let mut listed = lists.into_iter().flat_map(|(controllers, _)| controllers);

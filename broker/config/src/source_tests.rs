@@ -19,8 +19,10 @@ fn resolve(file: &str, words: &str) -> Result<Config, ConfigError> {
 }
 
 fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, ConfigError> {
-    let mut sources =
-        ConfigInputs::new(HostNetwork { host_name: "box.example".into(), has_ipv6: false });
+    let mut sources = ConfigInputs::new(HostNetwork {
+        host_name: "box.example".into(),
+        ..HostNetwork::default()
+    });
     if !file.is_empty() {
         sources.add_file(path, file.as_bytes());
     }
@@ -29,7 +31,7 @@ fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, ConfigErr
     let variables = variables.iter().map(|word| word.split_once('=').unwrap());
     sources.add_environment(variables.map(|(name, value)| (name.into(), value.into())));
     for flag in &flags {
-        sources.note_option(flag[2..].split('=').next().unwrap(), None);
+        sources.note_option(flag.trim_start_matches('-').split('=').next().unwrap(), None);
     }
     let command = Flags::augment_args(Command::new("ringlog").no_binary_name(true));
     sources.add_flags(Flags::from_arg_matches(&command.get_matches_from(flags)).unwrap());
@@ -335,7 +337,7 @@ fn each_listener_has_an_address_to_bind_and_one_to_advertise() {
     let implied = "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:1,out://b:2 \
                    KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=OUT:PLAINTEXT";
     assert_eq!(listeners("", implied), ["PLAINTEXT 0.0.0.0:1 a:1", "OUT 0.0.0.0:2 b:2"]);
-    let named = "--join=c:1 --set=inter.broker.listener.name=inside";
+    let named = "--join=localhost:1 --set=inter.broker.listener.name=inside";
     assert_eq!(listeners("", named), ["INSIDE 127.0.0.1:9092 127.0.0.1:9092"]);
 }
 

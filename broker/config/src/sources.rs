@@ -5,9 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use ringlog_metadata::broker_config;
+use ringlog_wire::Address;
 use ringlog_wire::properties;
 use ringlog_wire::sasl::Secret;
 
@@ -19,18 +22,62 @@ use crate::origin::{
 };
 use crate::{environment, file, mounted};
 
-/// What the machine offers to a listener that names no host, as in `:9092`.
+/// What the machine offers to a listener that names no host, as in `:9092`, or that is not given.
 #[derive(Clone, Debug)]
 pub struct HostNetwork {
     /// The name that such a listener advertises.
     pub host_name: String,
     /// Whether such a listener can accept IPv6 connections beside IPv4 connections.
     pub has_ipv6: bool,
+    /// The address of a host name or of an IP address in text, if it has one. This may block.
+    pub look_up: fn(&str) -> Option<IpAddr>,
+    /// The address from which this machine sends to another, if it has a route there.
+    pub source_address: fn(IpAddr) -> Option<IpAddr>,
 }
 
+/// The address of a host and a port. Of a name's addresses the first IPv4 address is taken, as by
+/// Kafka.
+pub(crate) fn look_up(address: impl ToSocketAddrs) -> io::Result<SocketAddr> {
+    let addresses = address.to_socket_addrs()?;
+    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| io::Error::other("it has no address"))
+}
+
+impl HostNetwork {
+    /// The network of the machine on which this process runs.
+    pub fn of_machine(host_name: String, has_ipv6: bool) -> HostNetwork {
+        HostNetwork {
+            host_name,
+            has_ipv6,
+            look_up: |host| Some(look_up((host, 0)).ok()?.ip()),
+            source_address: ringlog_shard::net::source_address,
+        }
+    }
+
+    /// Whether there are addresses, and each is known to belong to another machine.
+    pub(crate) fn are_all_elsewhere(&self, addresses: &[Address]) -> bool {
+        // A machine sends to each of its own addresses from that same address.
+        let is_elsewhere = |ip: IpAddr| {
+            !ip.is_loopback() && (self.source_address)(ip).is_some_and(|source| source != ip)
+        };
+        let mut found = addresses.iter().map(|address| (self.look_up)(&address.host));
+        !addresses.is_empty() && found.all(|ip| ip.is_some_and(is_elsewhere))
+    }
+
+    /// Whether a host is known to lead to a loopback address on this machine.
+    pub(crate) fn is_loopback(&self, host: &str) -> bool {
+        Address::is_loopback_host(host) || (self.look_up)(host).is_some_and(|ip| ip.is_loopback())
+    }
+}
+
+/// A machine without a name service, and without routes to others.
 impl Default for HostNetwork {
     fn default() -> HostNetwork {
-        HostNetwork { host_name: "localhost".into(), has_ipv6: false }
+        HostNetwork {
+            host_name: "localhost".into(),
+            has_ipv6: false,
+            look_up: |host| if host == "localhost" { "127.0.0.1" } else { host }.parse().ok(),
+            source_address: |to| to.is_loopback().then_some(to),
+        }
     }
 }
 

@@ -107,6 +107,7 @@ const HEALTH_CHECKS: &[Check] = &[
 /// What `/health` mentions without failing, because ordinary clients are still served.
 const WARNINGS: &[Check] = &[
     new_address,
+    unreachable_brokers,
     throttled_cpu,
     lowered_limits,
     long_waits,
@@ -184,7 +185,12 @@ pub fn health(broker: &BrokerSnapshot) -> HealthVerdict {
 /// The reasons and the warnings of [`health`].
 pub fn findings(broker: &BrokerSnapshot) -> HealthFindings {
     let shards = broker.snapshots.iter().map(|it| it.load.clone()).collect();
-    HealthFindings { problems: broker.run(HEALTH_CHECKS), warnings: broker.run(WARNINGS), shards }
+    HealthFindings {
+        problems: broker.run(HEALTH_CHECKS),
+        warnings: broker.run(WARNINGS),
+        unreachable_brokers: broker.status.unreachable_brokers.clone(),
+        shards,
+    }
 }
 
 /// Like [`findings`], for a shard that has surveyed the broker itself.
@@ -222,6 +228,11 @@ fn new_address(broker: &BrokerSnapshot) -> Vec<String> {
         "This node has started at {ip}, and DNS caches may still have an older address. Do not \
          stop another node until --new-address-wait-seconds have passed."
     )]
+}
+
+/// This is only a warning, because the fault is probably the other broker's.
+fn unreachable_brokers(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.status.unreachable_brokers.iter().map(|other| other.problem()).collect()
 }
 
 fn replicas_behind(broker: &BrokerSnapshot) -> Vec<String> {

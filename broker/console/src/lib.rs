@@ -34,7 +34,9 @@ use std::thread::JoinHandle;
 
 use app::Console;
 use health::BrokerSnapshot;
-use ringlog_config::{Config, ConsoleAccess, HTTPS_LISTENER, HttpListen, RegistryAccess};
+use ringlog_config::{
+    Config, ConsoleAccess, HTTPS_LISTENER, HttpListen, REGISTRY_CLOSED, RegistryAccess,
+};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_metrics::{MetricsDetail, ShardQuery};
@@ -85,6 +87,10 @@ pub fn start(
             }
             match config.console.registry {
                 _ if !config.is_broker => {}
+                RegistryAccess::Off => tracing::info!("the schema registry is off"),
+                _ if config.console.registry_listeners.direct.is_empty() => {
+                    tracing::warn!("{REGISTRY_CLOSED} To do without it, give --registry off.");
+                }
                 RegistryAccess::Open | RegistryAccess::OpenLocally => {
                     tracing::info!(url, "the schema registry takes changes without a login");
                 }
@@ -93,7 +99,6 @@ pub fn start(
                     "the schema registry takes changes only with a login or a certificate. \
                      --registry open lets everyone make them"
                 ),
-                RegistryAccess::Off => tracing::info!("the schema registry is off"),
             }
             Ok(Some(http))
         }
@@ -150,8 +155,7 @@ impl HttpServer {
         let remote = Arc::new(OnceLock::new());
         let shards = ShardQuerier::new(remote.clone(), status.clone(), config, clocks);
         let endpoints = MonitoringEndpoints::start(shards)?;
-        let registry =
-            registry::RegistryService::new(config, listen, clocks, status, remote.clone())?;
+        let registry = registry::RegistryService::new(config, clocks, status, remote.clone())?;
         let console = (config.console.access != ConsoleAccess::Off).then(|| {
             let listen = HttpListen { address, ..listen };
             Console::start(config, listen, clocks, status, &endpoints, &registry, remote.clone())

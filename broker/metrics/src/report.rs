@@ -199,6 +199,8 @@ fn membership(text: &mut PrometheusText, snapshots: &[ShardSnapshot], status: &P
         help,
         u64::from(status.controller_outage.is_some()),
     );
+    let help = "The running brokers that this broker cannot reach at their advertised addresses.";
+    text.gauge("ringlog_cluster_unreachable_brokers", help, status.unreachable_brokers.len());
     let help = "2 while the broker starts, 3 while it runs, 6 while it hands its partitions over, \
                 and 7 while it stops.";
     let state = match snapshots.first() {

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use ringlog_controller::decisions::BalancingStatus;
 use ringlog_metadata::MetadataImage;
+use ringlog_metadata::cluster::reachability::UnreachableBroker;
 use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_shard::ReactorBackend;
 use ringlog_wire::api::quorum::SharedCommit;
@@ -217,6 +218,8 @@ pub struct ProcessStatus {
     pub has_served: bool,
     /// Present from the start until [`ProcessStatus::expire_new_address`] removes it.
     pub new_address: Option<NewAddress>,
+    /// The running brokers to which this broker cannot connect.
+    pub unreachable_brokers: Vec<UnreachableBroker>,
     /// Whether the broker can write.
     pub write_health: WriteHealth,
     /// All zero if the container has never had a CPU limit.
@@ -269,6 +272,8 @@ pub struct HealthFindings {
     pub problems: Vec<String>,
     /// What slows clients down, affects only its own cause, or will soon be a problem.
     pub warnings: Vec<String>,
+    /// The running brokers to which this one cannot connect. The warnings name them too.
+    pub unreachable_brokers: Vec<UnreachableBroker>,
     /// The load of each shard that has answered.
     pub shards: Vec<ringlog_wire::api::describe_log_dirs::ShardLoad>,
 }

@@ -181,6 +181,7 @@ pub(super) fn applicant(
         unavailable: (!further.listed.is_empty()).then(|| unavailable.collect()),
         listener: config.cluster.listener.clone(),
         protocol: listener.map(|it| it.protocol).unwrap_or_default(),
+        loopback_address: config.cluster.misplaced_loopback.clone(),
         is_authorizer_decided: config.is_authorizer_decided(),
         is_takeover: contents.is_some_and(|it| it.is_takeover),
         was_controller: contents.is_some_and(|it| it.was_controller),

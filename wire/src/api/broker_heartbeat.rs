@@ -32,7 +32,8 @@ messages! {
         /// in-sync replicas have all crashed.
         log_ends: Vec<LogEnd> => 0+ ignorable, tag 10000;
         /// Ringlog's own field, which Kafka ignores: what the controller needs to balance the
-        /// cluster. It is present only now and then, during a plan or while a disk is nearly full.
+        /// cluster. It is present only now and then, during a plan, while a disk is nearly
+        /// full, or while another broker has not answered.
         usage: BrokerUsage => 0+ ignorable, tag 10001, default BrokerUsage::default();
         /// Ringlog's own field: the SCRAM user as whom the broker logs in to other brokers, if any.
         scram_user: String => 0+ ignorable, tag 10040;
@@ -50,6 +51,18 @@ messages! {
         partitions: Vec<PartitionUsage> => 0+;
         /// Whether the broker asks for a plan, because one of its disks is nearly full.
         is_nearly_full: bool => 0+, tag 0;
+        /// The running brokers that have not answered the broker at their advertised addresses.
+        unreached_brokers: Vec<UnreachedBroker> => 0+, tag 1;
+    }
+
+    /// A broker that has not answered another one.
+    UnreachedBroker, flexible 0 {
+        /// Its id.
+        broker_id: i32 => 0+;
+        /// The broker epoch of its registration.
+        broker_epoch: i64 => 0+;
+        /// Whether a connection to it has failed. Otherwise it has yet to be asked.
+        has_failed: bool => 0+;
     }
 
     /// How much a partition stores and receives.

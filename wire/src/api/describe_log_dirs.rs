@@ -46,6 +46,9 @@ messages! {
         unfit_dirs: Vec<Uuid> => 2+ ignorable, tag 10013;
         /// Ringlog's own field: the load of each shard, if the request's list of topics is empty.
         shards: Vec<ShardLoad> => 2+ ignorable, tag 10014;
+        /// Ringlog's own field: those of the `warnings` that are about other brokers which this one
+        /// cannot reach.
+        unreachable_brokers: Vec<String> => 2+ ignorable, tag 10015;
     }
 
     /// What a shard has done in its last measurement. Work is the estimated CPU time, in

@@ -96,6 +96,7 @@ fn describe_log_dirs_version_5() {
         unfit_dirs: Vec::new(),
         problems: Vec::new(),
         warnings: Vec::new(),
+        unreachable_brokers: Vec::new(),
         throttle_time_ms: 0,
         error_code: ErrorCode::None,
         results: vec![result],

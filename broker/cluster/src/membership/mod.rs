@@ -427,12 +427,30 @@ impl MembershipThread {
         let Some(shards) = &mut self.shards else { return };
         let disks = shards.disks(&self.membership);
         if let Some(report) = shards.usage.add(shard, self.start.shards, partitions, disks) {
-            self.membership.usage = Some(report);
+            let unreached_brokers = self.retention_checker.reachability.unreached(&self.image);
+            self.membership.usage = Some(BrokerUsage { unreached_brokers, ..report });
+        }
+    }
+
+    /// Tells `/health` and the log which brokers this one cannot reach.
+    fn report_unreachable_brokers(&self, now_ms: i64) {
+        let listener = &self.start.cluster.settings.listener;
+        let brokers =
+            self.retention_checker.reachability.unreachable(now_ms, &self.image, listener);
+        let before =
+            std::mem::replace(&mut self.start.status.lock().unreachable_brokers, brokers.clone());
+        for broker in brokers {
+            if before.iter().all(|known| known.id != broker.id) {
+                tracing::warn!("{}", broker.problem());
+            }
         }
     }
 
     /// The part of a turn that needs the shards.
     fn poll_serving(&mut self, reactor: &mut MembershipReactor, is_tick: bool) {
+        if is_tick {
+            self.report_unreachable_brokers(reactor.steady_ms());
+        }
         let applied_offset = self.applied_offset();
         let outage = self.outage();
         let (Some(shards), cluster) = (&mut self.shards, &self.start.cluster) else { return };
@@ -441,7 +459,11 @@ impl MembershipThread {
             shards.usage = LoadReportCollector::default();
             let is_nearly_full =
                 shards.disks(&self.membership).is_some_and(DiskCapacity::is_nearly_full);
-            self.membership.usage = Some(BrokerUsage { is_nearly_full, ..BrokerUsage::default() });
+            let mut unreached_brokers = self.retention_checker.reachability.unreached(&self.image);
+            // Only a plan waits for brokers that have yet to be asked.
+            unreached_brokers.retain(|broker| broker.has_failed);
+            self.membership.usage =
+                Some(BrokerUsage { is_nearly_full, unreached_brokers, ..BrokerUsage::default() });
         }
         if let Some(delta) = self.unsent.take()
             && !shards.are_stopping
@@ -548,7 +570,7 @@ impl Service for MembershipThread {
 
     fn closed(&mut self, reactor: &mut MembershipReactor, conn: ConnId, why: CloseReason) {
         if self.retention_checker.link.owns(conn) {
-            return drop(self.retention_checker.link.closed(reactor.now(), why));
+            return self.retention_checker.closed(reactor, why);
         }
         if self.watchdog.owns(conn) {
             return self.watchdog.closed(reactor, conn, why);

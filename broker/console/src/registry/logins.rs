@@ -8,7 +8,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use ringlog_config::tls::ListenerTls;
-use ringlog_config::{Config, HttpListen, Listener, ListenerId, random_uuid};
+use ringlog_config::{Config, ListenerId, REGISTRY_CLOSED, random_uuid};
 use ringlog_ids::WallTime;
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
@@ -51,9 +51,6 @@ const CHECKED_MAX: usize = 16 << 10;
 
 /// What the log calls the registry in place of a listener's name.
 const REGISTRY: &str = "schema registry";
-const NO_LISTENER: &str = "The schema registry is closed, because it would be more open than the \
-                           broker. It needs a listener for clients that is bound to the address of \
-                           --http-listen, and has TLS only if --http-listen begins with https://.";
 const NO_CERTIFICATE: &str = "The client certificate is missing or wrong. Connect with HTTPS and \
                               without a proxy, and show one that a Kafka listener accepts.";
 
@@ -63,24 +60,12 @@ struct ReachableListener {
     login: Option<Arc<LoginSettings>>,
 }
 
-/// The listeners that count at an HTTP port that is bound to `ip`.
-fn reachable(config: &Config, ip: IpAddr, is_encrypted: bool) -> Arc<[ReachableListener]> {
-    let is_secured = |it: &Listener| it.protocol.has_sasl() || it.protocol.has_tls();
-    // In a secured cluster, often only a firewall protects the listener between brokers.
-    let has_private = config.listeners.len() > 1 && config.listeners.iter().any(is_secured);
-    let mut found = Vec::new();
-    for (id, listener) in (0..).map(ListenerId).zip(&config.listeners) {
-        let bound = listener.address.ip().to_canonical();
-        let is_reachable = ip.is_loopback()
-            || ip == bound
-            || bound.is_unspecified() && (bound.is_ipv6() || ip.is_ipv4());
-        let is_private = has_private && listener.name == config.cluster.listener;
-        let tls = config.tls.of(&listener.name).cloned();
-        if is_reachable && !is_private && (is_encrypted || tls.is_none()) {
-            found.push(ReachableListener { tls, login: config.logins.of(id).cloned() });
-        }
-    }
-    found.into()
+fn reachable(config: &Config, listeners: &[ListenerId]) -> Arc<[ReachableListener]> {
+    let describe = |&id: &ListenerId| ReachableListener {
+        tls: config.tls.of(&config.listener(id).name).cloned(),
+        login: config.logins.of(id).cloned(),
+    };
+    listeners.iter().map(describe).collect()
 }
 
 /// What the Kafka listeners offer to one client.
@@ -184,13 +169,11 @@ pub(crate) struct HttpLogins {
 }
 
 impl HttpLogins {
-    pub(super) fn new(node: Arc<NodeContext>, listen: HttpListen) -> io::Result<HttpLogins> {
-        let ip = listen.address.ip().to_canonical();
-        let is_encrypted = listen.has_tls || ip.is_loopback();
-        let proxy_ip = if ip.is_loopback() { Ipv4Addr::UNSPECIFIED.into() } else { ip };
+    pub(super) fn new(node: Arc<NodeContext>) -> io::Result<HttpLogins> {
+        let listeners = &node.config.console.registry_listeners;
         Ok(HttpLogins {
-            direct: reachable(&node.config, ip, is_encrypted),
-            proxied: reachable(&node.config, proxy_ip, is_encrypted),
+            direct: reachable(&node.config, &listeners.direct),
+            proxied: reachable(&node.config, &listeners.proxied),
             node,
             threads: ThreadPool::new("registry-login", 2)?,
             checked: Mutex::default(),
@@ -212,7 +195,7 @@ impl HttpLogins {
         let is_proxied = guard::is_proxied(headers);
         let listeners = if is_proxied { &self.proxied } else { &self.direct }.clone();
         if listeners.is_empty() {
-            return Err(Error::new(RegistryErrorCode::Forbidden, NO_LISTENER));
+            return Err(Error::new(RegistryErrorCode::Forbidden, REGISTRY_CLOSED));
         }
         // A proxy's certificate says nothing about its clients.
         if is_proxied || chain.is_empty() {

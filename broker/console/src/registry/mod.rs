@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use hyper::Method;
-use ringlog_config::{Config, HttpListen, RegistryAccess};
+use ringlog_config::{Config, RegistryAccess};
 use ringlog_metadata::internal_topics::SCHEMAS_TOPIC;
 use ringlog_metrics::ShardQuery;
 use ringlog_metrics::clocks::Clocks;
@@ -132,7 +132,6 @@ impl RegistryService {
     /// Creates the registry on the current runtime.
     pub(crate) fn new(
         config: &Config,
-        listen: HttpListen,
         clocks: Clocks,
         status: &Arc<SharedStatus>,
         shards: Arc<OnceLock<ShardSender<ShardQuery>>>,
@@ -147,7 +146,7 @@ impl RegistryService {
         let state = Arc::new(SharedRegistryState::new(&node));
         let service = Arc::new(RegistryService {
             runtime: Handle::current(),
-            logins: HttpLogins::new(node.clone(), listen)?,
+            logins: HttpLogins::new(node.clone())?,
             topic: Mutex::new(SchemasTopic::new(node.clone(), state.clone())),
             node,
             state,

@@ -13,6 +13,7 @@
 //! - [`balance::THROTTLE`] is written before the moves and removed after them, and the task is
 //!   removed last. So whichever records survive a failover, no move is unthrottled and no task is
 //!   lost.
+//! - No round is planned unless the brokers can reach each other at their advertised addresses.
 //! - A round does not wait for replicas that are out of sync, because those on a full disk stay so
 //!   until it has run. No move ends with fewer in-sync replicas than its partition needs.
 
@@ -26,7 +27,7 @@ use ringlog_metadata::{
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_partition_reassignments::ReassignablePartition;
-use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
+use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage, UnreachedBroker};
 use ringlog_wire::api::list_partition_reassignments::PlanStatus;
 use ringlog_wire::records::{ConfigRecord, MetadataRecord};
 
@@ -49,9 +50,9 @@ const STALLED_MS: i64 = 30_000;
 /// For how many milliseconds after a plan a nearly full disk begins no new one. That plan has done
 /// what it could, or the operator has cancelled it.
 const RELIEF_PAUSE_MS: i64 = 300_000;
-/// For how many milliseconds a disk counts as nearly full. Its broker says so at least every 5
-/// seconds.
-const NEARLY_FULL_MS: i64 = 15_000;
+/// For how many milliseconds a disk counts as nearly full, or a connection as failing. A broker
+/// says so at least every 5 seconds.
+const COMPLAINT_MS: i64 = 15_000;
 /// How much planning is done at a time, so that the controller stays responsive.
 const WORK_PER_STEP: u64 = 4_000_000;
 /// The most partitions that change in one round. The rest is planned again afterwards.
@@ -220,8 +221,17 @@ impl Controller {
         out: &mut Batches,
     ) {
         let nearly_full = &mut self.sessions.balancer.nearly_full;
-        nearly_full.retain(|_, said_ms| now_ms - *said_ms < NEARLY_FULL_MS);
+        nearly_full.retain(|_, said_ms| now_ms - *said_ms < COMPLAINT_MS);
         nearly_full.extend(usage.is_nearly_full.then_some((broker, now_ms)));
+        let failing_links = &mut self.sessions.balancer.failing_links;
+        failing_links.retain(|_, said_ms| now_ms - *said_ms < COMPLAINT_MS);
+        for peer in &usage.unreached_brokers {
+            // Only registered brokers get an entry, which bounds the table.
+            if peer.has_failed && self.is_running(peer) {
+                let link = (peer.broker_id, peer.broker_epoch, broker);
+                self.sessions.balancer.failing_links.insert(link, now_ms);
+            }
+        }
         if usage.is_present && balance::is_active(self.image()) {
             self.sessions.balancer.note_report(broker, usage);
         } else if usage.is_nearly_full
@@ -233,6 +243,44 @@ impl Controller {
             let job = BalancingJob { task: BalancingTask::Relieve, rate };
             self.store(now_ms, balance::PLAN, Some(job.to_string()), out);
         }
+    }
+
+    /// Whether a broker that another one has not reached still runs in the same broker epoch.
+    fn is_running(&self, peer: &UnreachedBroker) -> bool {
+        let broker = self.image().brokers.get(&peer.broker_id);
+        broker.is_some_and(|broker| broker.is_active() && broker.epoch == peer.broker_epoch)
+    }
+
+    /// The running brokers that most of the others cannot reach. A majority is needed, because a
+    /// broker with a broken network complains about everybody.
+    pub(super) fn unreachable_brokers(&self) -> impl Iterator<Item = i32> {
+        let running = self.image().brokers.values().filter(|broker| broker.is_active());
+        let others = running.clone().count().saturating_sub(1);
+        let links = &self.sessions.balancer.failing_links;
+        let complaints =
+            |id, epoch| links.range((id, epoch, i32::MIN)..=(id, epoch, i32::MAX)).count();
+        running
+            .filter(move |broker| 2 * complaints(broker.id, broker.epoch) > others)
+            .map(|broker| broker.id)
+    }
+
+    /// Two brokers that would have to replicate from each other, and are not known to be able to. A
+    /// broker that leaves gets no replica, so a wrong address does not prevent its removal.
+    fn unreached_broker(&self, task: BalancingTask) -> Option<BalancingObstacle> {
+        let mut obstacle = None;
+        for (&by, report) in &self.sessions.balancer.reports {
+            let is_reporter_active = self.image().brokers.get(&by).is_some_and(|by| by.is_active());
+            for peer in &report.unreached {
+                let UnreachedBroker { broker_id: broker, has_failed, .. } = *peer;
+                let has_leaver = task.leaving().is_some_and(|id| id == broker || id == by);
+                // A failure tells the operator more than a broker that has yet to be asked.
+                let is_news = obstacle.is_none() || has_failed;
+                if is_reporter_active && self.is_running(peer) && !has_leaver && is_news {
+                    obstacle = Some(BalancingObstacle::Unreached { broker, by, has_failed });
+                }
+            }
+        }
+        obstacle
     }
 
     /// Takes the next step of the plan, if there is one.
@@ -271,8 +319,7 @@ impl Controller {
         };
         let balancer = &mut self.sessions.balancer;
         if let Err(obstacle) = step
-            && (now_ms - balancer.progressed_ms >= STALLED_MS
-                || matches!(obstacle, BalancingObstacle::Refused(_)))
+            && (now_ms - balancer.progressed_ms >= STALLED_MS || obstacle.needs_operator())
             && balancer.status.obstacle.as_ref() != Some(&obstacle)
         {
             balancer.status.obstacle = Some(obstacle.clone());
@@ -322,6 +369,9 @@ impl Controller {
         }
         if let Some(id) = self.unreported_broker() {
             return Err(BalancingObstacle::Unreported(id));
+        }
+        if let Some(obstacle) = self.unreached_broker(task) {
+            return Err(obstacle);
         }
         let brokers = image.brokers.values().map(|it| plan::BrokerModel {
             id: it.id,

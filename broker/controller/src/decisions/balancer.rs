@@ -6,7 +6,7 @@ use std::fmt;
 
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::balance::{BalancingTask, DiskCapacity};
-use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
+use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage, UnreachedBroker};
 
 use crate::plan::ReassignmentPlanner;
 
@@ -21,10 +21,29 @@ pub enum BalancingObstacle {
     NoLeader(String),
     /// This broker has not reported its usage.
     Unreported(i32),
+    /// A running broker has not answered another one at its advertised address.
+    Unreached {
+        /// The broker that has not answered.
+        broker: i32,
+        /// The broker that says so.
+        by: i32,
+        /// Whether a connection has failed. Otherwise the first one has yet to be made.
+        has_failed: bool,
+    },
     /// The task cannot be done in this cluster, as these sentences explain.
     Refused(String),
     /// The moves wait for these brokers.
     NotCopying(BTreeSet<i32>),
+}
+
+impl BalancingObstacle {
+    /// Whether waiting is unlikely to help, so that the operator should hear of it at once.
+    pub(super) fn needs_operator(&self) -> bool {
+        matches!(
+            self,
+            BalancingObstacle::Refused(_) | BalancingObstacle::Unreached { has_failed: true, .. }
+        )
+    }
 }
 
 impl fmt::Display for BalancingObstacle {
@@ -42,6 +61,11 @@ impl fmt::Display for BalancingObstacle {
                 out,
                 "Broker {id} does not report the sizes of its partitions. It may be Apache Kafka \
                  or an older Ringlog."
+            ),
+            BalancingObstacle::Unreached { broker, by, .. } => write!(
+                out,
+                "Broker {by} cannot reach broker {broker}, so no replica is moved. The /health of \
+                 broker {by} says why. Check the address that broker {broker} advertises."
             ),
             BalancingObstacle::Refused(why) => out.write_str(why),
             BalancingObstacle::NotCopying(ids) => write!(
@@ -97,6 +121,8 @@ pub(super) enum BalancingPhase {
 /// What a broker has last reported.
 pub(super) struct BrokerLoadReport {
     pub disks: Option<DiskCapacity>,
+    /// The running brokers that have not answered it.
+    pub unreached: Vec<UnreachedBroker>,
     partitions: BTreeMap<TopicPartition, PartitionUsage>,
 }
 
@@ -108,6 +134,9 @@ pub(super) struct ClusterBalancer {
     pub reports: BTreeMap<i32, BrokerLoadReport>,
     /// The brokers that have a nearly full disk, each with the time at which it has last said so.
     pub nearly_full: BTreeMap<i32, i64>,
+    /// When a broker has last said that its connections to another one fail. The key has the other
+    /// broker's id and broker epoch, and then the id of the broker that has said so.
+    pub failing_links: BTreeMap<(i32, i64, i32), i64>,
     /// The size of the new replicas at the last search.
     pub bytes_copied: i64,
     /// When the plan last made progress.
@@ -148,7 +177,8 @@ impl ClusterBalancer {
             (TopicPartition { topic: it.topic_id, index: it.partition_index }, it.clone())
         };
         let partitions = usage.partitions.iter().map(keyed).collect();
-        self.reports.insert(broker, BrokerLoadReport { disks, partitions });
+        let unreached = usage.unreached_brokers.clone();
+        self.reports.insert(broker, BrokerLoadReport { disks, unreached, partitions });
     }
 
     /// The highest figures that these brokers have reported for a partition, or 0.

@@ -164,7 +164,8 @@ impl Controller {
         let image = self.image();
         let first = image.partition_count() + planned;
         let nearly_full = self.sessions.balancer.nearly_full.keys().copied();
-        placement::place(image, factor as usize, first, count, nearly_full)
+        let avoided = self.unreachable_brokers().chain(nearly_full);
+        placement::place(image, factor as usize, first, count, avoided)
     }
 
     fn describe(&self, name: &str, plan: &ValidatedTopic) -> CreatableTopicResult {

@@ -3,7 +3,7 @@
 //! Invariants: the first replica is on an active broker, and leaders go round all active brokers.
 //! A partition uses as many racks as it can. A fenced broker gets a replica only if the active
 //! brokers are too few, and so does a broker that is being decommissioned. A broker whose disk is
-//! nearly full gets none, unless the racks need it.
+//! nearly full, or that the others cannot reach, is avoided unless the count or the racks need it.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(super) fn place(
     factor: usize,
     first: usize,
     count: usize,
-    nearly_full: impl Iterator<Item = i32>,
+    avoided: impl Iterator<Item = i32>,
 ) -> Result<Vec<Vec<i32>>, MetadataError> {
     let has_open_directory = |broker: &&BrokerImage| {
         let cordoned = broker.cordoned_directories.as_deref().unwrap_or_default();
@@ -49,8 +49,8 @@ pub(super) fn place(
     {
         active.retain(|broker| job.task.leaving() != Some(broker.id));
     }
-    // Leave out a nearly full broker if the others suffice, and are spread as well over the racks.
-    for id in nearly_full {
+    // Leave out an avoided broker if the others suffice, and are spread as well over the racks.
+    for id in avoided {
         let others = Vec::from_iter(active.iter().copied().filter(|it| it.id != id));
         if rack_pairs(&others, factor).is_some_and(|it| Some(it) == rack_pairs(&active, factor)) {
             active = others;

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringlog_wire::Uuid;
 use ringlog_wire::security::SecurityProtocol;
+use ringlog_wire::{Address, Uuid};
 
 use super::directories::METADATA_VERSION_MIN;
 use crate::access::STANDARD_AUTHORIZER;
@@ -31,6 +31,9 @@ pub struct JoiningBroker {
     pub listener: String,
     /// The security protocol of that listener.
     pub protocol: SecurityProtocol,
+    /// The address that it advertises for that listener, if that is a loopback address although its
+    /// controllers are on other machines.
+    pub loopback_address: Option<Address>,
     /// Whether the operator has set `authorizer.class.name`, if only to the empty string.
     pub is_authorizer_decided: bool,
     /// Whether an Apache broker has run on the data directory and Ringlog never has.
@@ -58,6 +61,7 @@ pub fn check(image: &MetadataImage, applicant: &JoiningBroker) -> Result<(), Not
         zookeeper_migration(image),
         unenforced_acls(image, applicant.is_authorizer_decided),
         no_common_listener(image, applicant),
+        unreachable_address(image, applicant),
         copied_directory(image, applicant),
         remaining_voter(image, applicant),
         too_old_for_directories(image, applicant),
@@ -108,6 +112,25 @@ fn no_common_listener(image: &MetadataImage, applicant: &JoiningBroker) -> Optio
             Vec::from_iter(names).join(", ")
         )
     })
+}
+
+/// A broker on another machine would connect to itself, so the applicant's partitions could never
+/// be replicated. Brokers that all advertise loopback addresses may share one machine.
+fn unreachable_address(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
+    let own = applicant.loopback_address.as_ref()?;
+    let is_elsewhere = |broker: &&BrokerImage| {
+        let endpoint = broker.endpoint(&applicant.listener);
+        broker.id != applicant.node_id
+            && !broker.fenced
+            && endpoint.is_some_and(|endpoint| !Address::is_loopback_host(&endpoint.host))
+    };
+    let other = image.brokers.values().find(is_elsewhere)?;
+    Some(format!(
+        "this broker advertises {own} to the other brokers, but broker {} is on another machine, \
+         where that address leads to itself. Listen on an address that the others can reach, as \
+         with `--listen :{} --advertised-host NAME`, or in listeners and advertised.listeners",
+        other.id, own.port
+    ))
 }
 
 /// The quorum would lack a vote that it counts on. Static voters, which the log does not name,

@@ -219,6 +219,7 @@ impl LoadReportCollector {
             free_bytes: disks.map_or(-1, |it| it.free_bytes),
             partitions,
             is_nearly_full: disks.is_some_and(DiskCapacity::is_nearly_full),
+            ..BrokerUsage::default()
         })
     }
 }

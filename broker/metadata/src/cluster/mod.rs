@@ -11,6 +11,7 @@ pub mod holds;
 pub mod membership;
 pub mod observer;
 pub mod outage;
+pub mod reachability;
 pub mod retention_check;
 #[cfg(test)]
 mod tests;

@@ -107,11 +107,16 @@ impl RetentionCheck {
         &self.responses
     }
 
+    /// Lets all running brokers be asked again.
+    pub fn begin_round(&mut self, now_ms: i64) {
+        self.round_began_ms = now_ms;
+        self.answered_epochs.clear();
+    }
+
     /// Chooses the next broker to ask: a running one that has not answered since it started.
     pub fn choose<'a>(&mut self, now_ms: i64, image: &'a MetadataImage) -> Option<&'a BrokerImage> {
         if now_ms - self.round_began_ms >= REPEAT_MS {
-            self.round_began_ms = now_ms;
-            self.answered_epochs.clear();
+            self.begin_round(now_ms);
         }
         let due = image.brokers.values().filter(|it| {
             it.id != self.node_id

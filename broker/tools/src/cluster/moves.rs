@@ -62,6 +62,9 @@ pub fn balance(
             "broker {id} is not running. Start it, or run `ringlog cluster decommission {id}`"
         )));
     }
+    if let Some(problem) = Admin::connect(bootstrap)?.unreachable_brokers()?.first() {
+        return Err(Error::refused(format!("{problem} Nothing was moved")));
+    }
     for (flag, count) in [("--replication-factor", replicas), ("--min-insync-replicas", min_isr)] {
         if usize::from(count) > view.brokers.len() {
             let brokers = counted(view.brokers.len(), "broker", "brokers");
@@ -168,6 +171,10 @@ fn run(
     }
     check_at_rest(&mut BrokerClient::connect(bootstrap)?)?;
     let round = usage::plan(bootstrap, view, task)?;
+    if !status.takes_plans {
+        // Nobody but this command checks that the new replicas will be of use.
+        usage::check_receivers(bootstrap, view, &round)?;
+    }
     show(&round, task, args);
     if !is_confirmed("Carry it out?", args.yes) {
         return Ok(BalancingOutcome::Declined);

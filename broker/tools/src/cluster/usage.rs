@@ -2,13 +2,14 @@
 //! each partition, and the disks of each broker, with DescribeLogDirs. Apache brokers answer that
 //! request too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringlog_client::view::{ClusterView, address_of};
 use ringlog_client::{BootstrapServers, BrokerClient, Error, Result, check, now};
 use ringlog_controller::plan::{
-    BYTES_MIN, BrokerModel, PartitionModel, ReassignmentPlanner, ReassignmentRound, TopicModel,
+    BYTES_MIN, BrokerModel, PartitionModel, PartitionMove, ReassignmentPlanner, ReassignmentRound,
+    TopicModel,
 };
 use ringlog_metadata::cluster::balance::{BalancingTask, DiskCapacity};
 use ringlog_shard::threads;
@@ -78,6 +79,29 @@ pub fn plan(
     });
     let plan = ReassignmentPlanner::new(task, &Vec::from_iter(brokers), topics.collect());
     plan.complete().map_err(|why| Error::refused(why.to_string()))
+}
+
+/// Checks that each broker which would get a replica answers at its advertised address.
+///
+/// # Errors
+/// One of them does not.
+pub fn check_receivers(
+    bootstrap: &BootstrapServers,
+    view: &ClusterView,
+    round: &ReassignmentRound,
+) -> Result<()> {
+    let receivers = BTreeSet::from_iter(round.moves.iter().flat_map(PartitionMove::added));
+    for broker in view.running().filter(|broker| receivers.contains(&broker.broker_id)) {
+        let (id, address) = (broker.broker_id, address_of(broker));
+        if let Err(why) = BrokerClient::connect(&bootstrap.at(address.clone())) {
+            return Err(Error::refused(format!(
+                "broker {id} would get replicas, but cannot be reached at {address}: {}. Check the \
+                 address that it advertises. Nothing was moved",
+                why.reason()
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn measure(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<ClusterUsage> {

@@ -3,7 +3,7 @@
 use ringlog_metadata::cluster::balance::{self, BalancingTask};
 use ringlog_metadata::cluster::throttle::{self, ThrottleSide};
 use ringlog_metadata::image::RESOURCE_BROKER;
-use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
+use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage, UnreachedBroker};
 
 use super::*;
 use crate::decisions::{BalancingObstacle, OperatorNotice};
@@ -39,6 +39,27 @@ impl Cluster {
 
     /// The same, but the disks of the `full` brokers have no space.
     fn report_with_full(&mut self, seconds: i64, reporting: &[i32], full: &[i32]) {
+        self.report_edited(seconds, reporting, |broker, usage| {
+            if full.contains(&broker) {
+                (usage.is_nearly_full, usage.free_bytes) = (true, 0);
+            }
+        });
+    }
+
+    /// All brokers report, and those in `by` have not reached broker 4.
+    fn report_unreached(&mut self, seconds: i64, by: &[i32], has_failed: bool) {
+        let fourth = UnreachedBroker { broker_id: 4, broker_epoch: self.epoch(4), has_failed };
+        self.report_edited(seconds, ALL, |broker, usage| {
+            usage.unreached_brokers.extend(by.contains(&broker).then(|| fourth.clone()));
+        });
+    }
+
+    fn report_edited(
+        &mut self,
+        seconds: i64,
+        reporting: &[i32],
+        edit: impl Fn(i32, &mut BrokerUsage),
+    ) {
         for _ in 0..seconds {
             self.wait(1000, ALL);
             for broker in reporting {
@@ -49,14 +70,14 @@ impl Cluster {
                     bytes: 1 << 24,
                     bytes_per_second: TRAFFIC,
                 });
-                let is_nearly_full = full.contains(broker);
-                let usage = BrokerUsage {
+                let mut usage = BrokerUsage {
                     is_present: true,
                     total_bytes: 1 << 30,
-                    free_bytes: if is_nearly_full { 0 } else { 1 << 40 },
+                    free_bytes: 1 << 40,
                     partitions: partitions.collect(),
-                    is_nearly_full,
+                    ..BrokerUsage::default()
                 };
+                edit(*broker, &mut usage);
                 self.controller.note_usage(self.now_ms, *broker, &usage, &mut self.out);
             }
         }
@@ -331,4 +352,38 @@ fn a_broker_that_joins_during_a_decommission_gets_its_plan_after_the_removal() {
     assert!(cluster.is_at_rest() && cluster.share(5) == (0, 0));
     cluster.controller.unregister_broker(cluster.now_ms, 1, &mut cluster.out).unwrap();
     assert_eq!(cluster.controller.balancing().unwrap().task, Some(BalancingTask::Grow));
+}
+
+#[test]
+fn nothing_moves_to_a_broker_until_all_others_have_reached_it() {
+    for has_failed in [false, true] {
+        let mut cluster = joined(3, RATE);
+        cluster.report_unreached(60, &[2], has_failed);
+        let obstacle = BalancingObstacle::Unreached { broker: 4, by: 2, has_failed };
+        assert_eq!((cluster.obstacle(), cluster.share(4)), (Some(obstacle), (0, 0)));
+        cluster.report(15, ALL);
+        assert_eq!(cluster.moving(), Some(18));
+    }
+}
+
+#[test]
+fn a_broker_that_nobody_reaches_can_be_decommissioned() {
+    let mut cluster = joined(3, 0);
+    assert!(cluster.ask(Some("decommission 4 at 1000")));
+    cluster.report_unreached(20, &[1, 2, 3], true);
+    assert_eq!(cluster.controller.plan_status().completed.as_deref(), Some("decommission 4"));
+}
+
+#[test]
+fn new_partitions_avoid_a_broker_that_most_others_cannot_reach() {
+    let mut cluster = joined(3, 0);
+    let is_used = |cluster: &Cluster| {
+        cluster.controller.place_replicas(3, 8, 0).unwrap().concat().contains(&4)
+    };
+    cluster.report_unreached(1, &[1], true);
+    assert!(is_used(&cluster));
+    cluster.report_unreached(1, &[1, 2], true);
+    assert!(!is_used(&cluster));
+    cluster.report(15, ALL);
+    assert!(is_used(&cluster));
 }

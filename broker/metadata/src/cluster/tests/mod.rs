@@ -2,6 +2,7 @@
 
 mod membership;
 mod observer;
+mod reachability;
 mod replication;
 mod switching;
 

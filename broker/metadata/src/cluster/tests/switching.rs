@@ -105,6 +105,22 @@ fn all_reasons_for_a_refusal_are_told_at_once() {
 }
 
 #[test]
+fn a_loopback_address_is_refused_if_another_broker_is_elsewhere() {
+    let loopback_address = Some(ringlog_wire::Address { host: "127.0.0.1".into(), port: 9092 });
+    let applicant = JoiningBroker { loopback_address, ..applicant() };
+    let beside = |broker_id, host: &str| {
+        let mut other = broker(broker_id, &[]);
+        other.end_points[0].host = host.into();
+        admission::check(&image_of(&[other.into()]), &applicant)
+    };
+    assert_fails(beside(PEER, "node-1"), "advertises 127.0.0.1:9092");
+    // The last one is the applicant's own registration from before its restart.
+    for (id, host) in [(PEER, "localhost"), (PEER, "127.0.0.2"), (PEER, "::1"), (NODE, "node-4")] {
+        assert_eq!(beside(id, host), Ok(()), "{host}");
+    }
+}
+
+#[test]
 fn what_does_not_work_is_warned_about() {
     let others = [
         config(RESOURCE_TOPIC, "t", "remote.storage.enable", " True"),
