@@ -314,8 +314,7 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> anyhow::Result<()> 
         )
     })?;
     // Do not report a failed log write on the same stream: that would end the process.
-    let lines =
-        tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
+    let lines = tracing_subscriber::fmt::layer().log_internal_errors(false);
     let (parsed, handle) = reload::Layer::new(parsed);
     let filtered = tracing_subscriber::registry().with(parsed);
     let colours = format == LogFormat::Auto
@@ -323,7 +322,8 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> anyhow::Result<()> 
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     match format {
         LogFormat::Auto | LogFormat::Text => {
-            filtered.with(lines.with_target(false).with_ansi(colours)).init()
+            let writer = || loggers::SingleLines(std::io::stderr());
+            filtered.with(lines.with_target(false).with_ansi(colours).with_writer(writer)).init()
         }
         LogFormat::Json => {
             let writer = || loggers::WithLoggerNames(std::io::stderr());

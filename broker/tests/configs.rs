@@ -27,7 +27,7 @@ use crate::common::process::{Launch, Signal};
 use crate::common::records::{batch, batch_of_size, read};
 use crate::common::{Broker, Client, Options, eventually};
 
-const TOPIC: i8 = 2;
+pub const TOPIC: i8 = 2;
 pub const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;

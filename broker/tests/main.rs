@@ -9,6 +9,7 @@ mod common;
 mod acls;
 mod admin;
 mod admin_commands;
+mod audit;
 mod backends;
 mod bucket;
 mod busy_machine;

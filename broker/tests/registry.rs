@@ -129,7 +129,7 @@ fn only_a_write_creates_the_topic_and_ids_survive_a_kill() {
     assert_eq!(rest.code("DELETE /subjects/b", ""), 200);
     assert_eq!(rest.code("DELETE /subjects/b?permanent=true", ""), 200);
     assert_eq!(rest.code("GET /schemas/ids/2", ""), 40403);
-    assert!(!node.lines_with("a change was made in the schema registry").is_empty());
+    assert!(!node.lines_with("action=delete-subject").is_empty());
 
     node.restart(Signal::KILL);
     assert_has(&insist(node.http(), "GET /schemas/ids/1", ""), &doc);

@@ -183,7 +183,7 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome
     let changes: Vec<_> = changes.collect();
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
     if let [loggers @ ResourceChange { kind: RESOURCE_BROKER_LOGGER, .. }] = &changes[..] {
-        let result = broker_loggers::alter(loggers, body.validate_only);
+        let result = broker_loggers::alter(&metadata.auditor(request), loggers, body.validate_only);
         return HandlerOutcome::Respond(build_response(
             request.response_target(),
             named.zip([result]),

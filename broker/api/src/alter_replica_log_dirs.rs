@@ -13,7 +13,9 @@ use std::collections::BTreeMap;
 
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
+use ringlog_metadata::access::Resource;
 use ringlog_metadata::cluster::directories::is_cordoned;
+use ringlog_metrics::audit::{Auditor, Change, Outcome};
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::datadir::several::LogMoveNames;
 use ringlog_partition::replica::ReplicaRole;
@@ -31,9 +33,10 @@ use super::{HandlerOutcome, MetadataCache, PARTITIONS_MAX, Request, denied};
 pub fn handle(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     let mut moves = Vec::new();
     let mut target = ShardId::FIRST;
+    let auditor = metadata.auditor(request);
     let outcome = respond_to_each(request, |shard, path, name, index| {
         if shard == -1 {
-            return request_move(metadata, path, name, index).err().unwrap_or(ErrorCode::None);
+            return audited_move(metadata, &auditor, path, name, index);
         }
         match shard_move(metadata, shard, name, index) {
             Ok(None) => ErrorCode::None,
@@ -68,6 +71,28 @@ fn shard_move(
     }
     let owner = if let PartitionLocation::OtherShard(it) = location { it } else { metadata.shard };
     Ok((owner != to).then_some((partition, to)))
+}
+
+/// Asks for a replica to move to the directory `path`, and writes the audit line for that.
+fn audited_move(
+    metadata: &MetadataCache,
+    auditor: &Auditor,
+    path: &str,
+    name: &str,
+    index: i32,
+) -> ErrorCode {
+    let partition = metadata.placed(name, index).ok().map(|(partition, _)| partition);
+    let old_dir = partition.and_then(|partition| metadata.dirs.dir_of(partition));
+    let old_path = old_dir.map_or("", |dir| &metadata.dirs.open[dir].path);
+    let code = request_move(metadata, path, name, index).err().unwrap_or(ErrorCode::None);
+    auditor.record(Change {
+        action: "move-replica",
+        resource: &Resource::topic(name),
+        old: &format_args!("partition={index} directory={old_path}"),
+        new: &format_args!("partition={index} directory={path}"),
+        outcome: Outcome::of(code),
+    });
+    code
 }
 
 fn request_move(

@@ -34,9 +34,9 @@ pub fn handle_on_controller(
     served: impl Iterator<Item = &'static Api>,
 ) -> Handled {
     let body = ApiVersionsRequest::decode(request.version, request.body)?;
-    let node_id = call.node.quorum.config().me.id;
+    let node_id = call.node().quorum.config().me.id;
     let response =
-        respond(call.node.image(), node_id, features::supported(), request, body, served);
+        respond(call.node().image(), node_id, features::supported(), request, body, served);
     Ok(ControllerOutcome::Now(request.response_target().respond(&response).bytes))
 }
 

@@ -4,13 +4,18 @@
 
 use ringlog_controller::decisions::alter::{AlterConfigOp, ResourceChange, check_form};
 use ringlog_metadata::MetadataError;
+use ringlog_metrics::audit::{Auditor, Change, Outcome};
 use ringlog_metrics::loggers;
 use ringlog_metrics::loggers::{LEVELS, Loggers, ROOT};
 use ringlog_wire::error::ErrorCode;
 use tracing::level_filters::LevelFilter;
 
 /// Makes all changes of a broker logger resource, or none of them.
-pub(crate) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<(), MetadataError> {
+pub(crate) fn alter(
+    auditor: &Auditor,
+    resource: &ResourceChange,
+    validate_only: bool,
+) -> Result<(), MetadataError> {
     let invalid = |text: &str| MetadataError::new(ErrorCode::InvalidRequest, text);
     check_form(resource)?;
     resource.name.as_ref().map_err(|why| invalid(&why.0))?;
@@ -25,7 +30,13 @@ pub(crate) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<()
     }
     for ((logger, _, value), level) in resource.changes.iter().zip(levels) {
         let level_name = level.and(value.as_deref()).unwrap_or("inherited");
-        tracing::warn!(logger, new_level = level_name, "a client changes the level of a logger");
+        auditor.record(Change {
+            action: "change-log-level",
+            resource: &format_args!("Logger:{logger}"),
+            old: &loggers.level_name(logger),
+            new: &level_name,
+            outcome: Outcome::Done,
+        });
         loggers.set(logger, level);
     }
     Ok(())

@@ -11,6 +11,7 @@ use ringlog_controller::quorum::{ReplicaKey, VoterChange};
 use ringlog_ids::WallTime;
 use ringlog_metadata::image::Voter;
 use ringlog_metadata::{MetadataError, bootstrap};
+use ringlog_shard::panics::{self, CaughtPanic};
 use ringlog_wire::api::add_raft_voter::AddRaftVoterRequest;
 use ringlog_wire::api::allocate_producer_ids::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse,
@@ -45,8 +46,9 @@ const NAME_BYTES_MAX: usize = 255;
 
 /// What a handler works with, and what it has learned about brokers.
 pub struct ControllerCall<'a> {
-    /// The controller.
-    pub node: &'a mut ControllerNode,
+    /// Handlers change it only through [`ControllerCall::try_decide`] and
+    /// [`ControllerCall::change_quorum`], which know what a panic leaves behind.
+    node: &'a mut ControllerNode,
     /// What clients may do, according to the committed ACLs.
     pub policy: AccessPolicy<'a>,
     /// Collects the SCRAM users that nodes need.
@@ -61,6 +63,8 @@ pub struct ControllerCall<'a> {
     pub suspect: Option<i32>,
     /// The error codes in the response to an administrative request, with the request's API.
     pub errors: Option<(&'static ringlog_wire::api::Api, Vec<ErrorCode>)>,
+    /// The panic of a decision, until [`ControllerCall::contain`] takes it.
+    failed_decision: Option<CaughtPanic>,
 }
 
 /// The result of a handler. The responses are whole frames.
@@ -98,7 +102,28 @@ impl<'a> ControllerCall<'a> {
             alive: None,
             suspect: None,
             errors: None,
+            failed_decision: None,
         }
+    }
+
+    /// The controller.
+    pub fn node(&self) -> &ControllerNode {
+        self.node
+    }
+
+    /// Runs the code for one request, and survives a panic in it unless the quorum was changing.
+    ///
+    /// # Errors
+    /// The code has panicked. It has appended no record.
+    pub fn contain<R>(&mut self, code: impl FnOnce(&mut Self) -> R) -> Result<R, CaughtPanic> {
+        let result = panics::contain(|| code(self));
+        self.failed_decision.take().map_or(result, Err)
+    }
+
+    /// Changes the node's part in the quorum. Votes and the log cannot be built again from anything
+    /// else, so a panic here aborts the process.
+    fn change_quorum<R>(&mut self, change: impl FnOnce(&mut ControllerNode, i64) -> R) -> R {
+        panics::uncontained(|| change(self.node, self.now_ms))
     }
 
     /// Runs a decision of the active controller that can fail.
@@ -106,10 +131,25 @@ impl<'a> ControllerCall<'a> {
         &mut self,
         decision: impl FnOnce(&mut Controller, i64, &mut Batches) -> Result<R, ErrorCode>,
     ) -> Result<R, ErrorCode> {
-        let now_ms = self.now_ms;
-        self.node
-            .decide(now_ms, |it, out| decision(it, now_ms, out))
-            .ok_or(ErrorCode::NotController)?
+        let decided = self.change_quorum(|node, now_ms| {
+            node.decide(now_ms, |controller, out| {
+                let result = panics::contain(|| decision(controller, now_ms, out));
+                if result.is_err() {
+                    out.clear();
+                }
+                result
+            })
+        });
+        match decided {
+            None => Err(ErrorCode::NotController),
+            Some(Ok(result)) => result,
+            Some(Err(panic)) => {
+                // The active controller may be half changed. The next one starts from the log.
+                self.change_quorum(ControllerNode::resign);
+                self.failed_decision = Some(panic);
+                Err(ErrorCode::UnknownServerError)
+            }
+        }
     }
 
     /// The answer for a response that may depend on uncommitted records.
@@ -188,7 +228,7 @@ impl<'a> ControllerCall<'a> {
                 return Err(MetadataError::new(ErrorCode::InvalidRequest, text));
             }
         }
-        self.node.change_voters(self.now_ms, change)
+        self.change_quorum(|node, now_ms| node.change_voters(now_ms, change))
     }
 }
 
@@ -211,24 +251,31 @@ fn code_of<T>(result: &Result<T, ErrorCode>) -> ErrorCode {
 
 pub(crate) fn fetch(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let mut fetch = read(request)?;
-    call.node.quorum.fetch_arrived(call.now_ms, &mut fetch);
+    call.change_quorum(|node, now_ms| node.quorum.fetch_arrived(now_ms, &mut fetch));
     Ok(ControllerOutcome::Fetch(Box::new(fetch)))
 }
 
 pub(crate) fn fetch_snapshot(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
-    now(request, &call.node.quorum.respond_to_fetch_snapshot(call.now_ms, &read(request)?))
+    let asked = read(request)?;
+    now(
+        request,
+        &call.change_quorum(|node, now_ms| node.quorum.respond_to_fetch_snapshot(now_ms, &asked)),
+    )
 }
 
 pub(crate) fn vote(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
-    now(request, &call.node.quorum.vote(call.now_ms, &read(request)?))
+    let asked = read(request)?;
+    now(request, &call.change_quorum(|node, now_ms| node.quorum.vote(now_ms, &asked)))
 }
 
 pub(crate) fn begin_epoch(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
-    now(request, &call.node.quorum.begin_epoch(call.now_ms, &read(request)?))
+    let asked = read(request)?;
+    now(request, &call.change_quorum(|node, now_ms| node.quorum.begin_epoch(now_ms, &asked)))
 }
 
 pub(crate) fn end_epoch(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
-    now(request, &call.node.quorum.end_epoch(call.now_ms, &read(request)?))
+    let asked = read(request)?;
+    now(request, &call.change_quorum(|node, now_ms| node.quorum.end_epoch(now_ms, &asked)))
 }
 
 pub(crate) fn describe_quorum(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {

@@ -59,7 +59,9 @@ pub fn handle_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>
         let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
         match guard.check(DescribeConfigs, guarded) {
             Err(code) => Err(MetadataError::new(code, message_of(code))),
-            Ok(()) if allowed.next().is_some() => entries_of(call.node.config_sources(), resource),
+            Ok(()) if allowed.next().is_some() => {
+                entries_of(call.node().config_sources(), resource)
+            }
             Ok(()) => {
                 Err(MetadataError::new(ErrorCode::InvalidRequest, "Ask a broker for so many."))
             }

@@ -251,7 +251,8 @@ fn wrap_parts(
     };
     let request_principal = Some(principal.encode());
     let bytes = request_data.len();
-    let envelope = EnvelopeRequest { request_data, request_principal, client_host_address };
+    let envelope =
+        EnvelopeRequest { request_data, request_principal, client_host_address, is_audited: false };
     // A token does not give its owner a second share of the queue.
     let principal = Principal { is_token: false, ..principal.clone() };
     EnvelopedRequest {

@@ -14,6 +14,7 @@ use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicPartition};
+use ringlog_metrics::audit::{Actor, AuditLog, Auditor, Entrance};
 use ringlog_metrics::offline::OfflinePartitions;
 use ringlog_partition::replica::{ClaimedTransactionalId, ReplicaRole};
 use ringlog_partition::topics::{PartitionLocation, Topics};
@@ -22,6 +23,7 @@ use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::{Address, ErrorCode, Uuid};
 
 use crate::guard::{AccessPolicy, AuthorizationAudit};
+use crate::request::Request;
 
 /// The broker as one shard sees it. The node changes it between requests.
 pub struct MetadataCache {
@@ -47,6 +49,8 @@ pub struct MetadataCache {
     pub stopping: bool,
     /// The rights that this shard has refused.
     pub audit: AuthorizationAudit,
+    /// Where the node reports administrative changes.
+    pub audit_log: Arc<AuditLog>,
 }
 
 impl MetadataCache {
@@ -62,6 +66,12 @@ impl MetadataCache {
     pub fn policy(&self) -> AccessPolicy<'_> {
         let authorizer = self.config.authorizer.as_ref();
         AccessPolicy { authorizer, acls: &self.image.acls, audit: &self.audit }
+    }
+
+    /// Writes audit lines in the name of a request's client.
+    pub fn auditor(&self, request: &Request<'_>) -> Auditor {
+        let Request { principal, peer, client_id, .. } = *request;
+        self.audit_log.auditor(Actor::new(principal, peer, client_id, Entrance::Broker))
     }
 
     /// The claim of a request that has passed the check of its right to `transactional_id`.

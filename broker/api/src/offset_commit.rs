@@ -5,9 +5,10 @@
 //!
 //! Answered when the offsets are durable (rules 70, 73 of `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::group;
+use ringlog_coordinators::group::{self, CommittedOffsets, OffsetReset};
 use ringlog_metadata::access::AclOperation::Read;
 use ringlog_metadata::access::Resource;
+use ringlog_metrics::audit::{Auditor, Change, Outcome};
 use ringlog_wire::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -37,12 +38,36 @@ pub fn handle(
     }
     let id = body.group_id.clone();
     let unheard = body.topics.clone();
+    // Only a client that is no member of the group can reset its offsets.
+    let may_be_reset = body.generation_id_or_member_epoch < 0;
+    let audit = may_be_reset.then(|| (view.auditor(request), id.clone()));
     let subrequest = group::CommitOffsets { version, request: body };
     request.commit_offsets(view, &id, subrequest, move |outcome| {
-        let mut response = outcome.unwrap_or_else(|code| refused(with_code(unheard, code)));
+        let mut response = match outcome {
+            Ok(CommittedOffsets { response, resets }) => {
+                if let Some((auditor, group_id)) = audit {
+                    audit_resets(&auditor, &group_id, &resets);
+                }
+                response
+            }
+            Err(code) => refused(with_code(unheard, code)),
+        };
         response.topics.extend(refused(forbidden).topics);
         response
     })
+}
+
+fn audit_resets(auditor: &Auditor, group_id: &str, resets: &[OffsetReset]) {
+    for OffsetReset { topic, partition, old, new } in resets {
+        let text = |offset: &i64| format!("topic={topic} partition={partition} offset={offset}");
+        auditor.record(Change {
+            action: "reset-offset",
+            resource: &Resource::group(group_id),
+            old: &old.as_ref().map(text).unwrap_or_default(),
+            new: &text(new),
+            outcome: Outcome::Done,
+        });
+    }
 }
 
 /// A response in which every partition has the error of its topic.

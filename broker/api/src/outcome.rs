@@ -183,6 +183,16 @@ impl From<BadRequest> for HandlerOutcome {
 }
 
 impl HandlerOutcome {
+    /// The size of a reply that is complete already and may be made again later, or else 0.
+    pub fn own_response_bytes(&self) -> usize {
+        match self {
+            HandlerOutcome::Respond(response) | HandlerOutcome::RespondAndCreate(response, _) => {
+                response.bytes.len()
+            }
+            _ => 0,
+        }
+    }
+
     /// A request whose body cannot be read ends its connection, as in Kafka.
     pub fn malformed(api: &Api, error: DecodeError) -> HandlerOutcome {
         BadRequest::Malformed { api: api.name, error }.into()

@@ -14,6 +14,7 @@ use ringlog_metadata::access::{
 use ringlog_metadata::features::GROUP_VERSION;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::{TopicImage, TopicPartition};
+use ringlog_metrics::audit::Auditor;
 use ringlog_partition::replica::ReplicaRole;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::records::DelegationTokenRecord;
@@ -43,6 +44,11 @@ impl<'a> AuthorizedView<'a> {
     /// The configuration.
     pub fn config(&self) -> &'a Config {
         &self.metadata.config
+    }
+
+    /// Writes audit lines in the name of the request's client.
+    pub fn auditor(&self, request: &Request<'_>) -> Auditor {
+        self.metadata.auditor(request)
     }
 
     /// Whether the broker is stopping.

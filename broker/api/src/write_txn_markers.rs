@@ -7,6 +7,7 @@
 use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_metadata::features::has_marker_sender;
+use ringlog_metrics::audit::{Auditor, Change, Outcome};
 use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::api::write_txn_markers::{
     SENDER_COORDINATOR, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
@@ -29,6 +30,7 @@ pub fn handle(
     let has_unnamed_senders =
         metadata.image.brokers.values().any(|it| !has_marker_sender(&it.features));
     let mut subrequests = PartitionOperationList::new();
+    let mut is_from_operator = false;
     for ending in &body.markers {
         let marker = TxnMarker {
             producer_id: ending.producer_id,
@@ -42,6 +44,7 @@ pub fn handle(
             0 if is_broker && has_unnamed_senders => MarkerSource::OtherCoordinator,
             _ => MarkerSource::Operator,
         };
+        is_from_operator |= source == MarkerSource::Operator;
         let subrequest = WriteMarker { marker, version, source };
         for topic in &ending.topics {
             for index in &topic.partition_indexes {
@@ -49,7 +52,34 @@ pub fn handle(
             }
         }
     }
-    request.call_partitions(subrequests, move |responses| response(&body, responses))
+    // The markers of coordinators end ordinary transactions, and are no administrative change.
+    let auditor = is_from_operator.then(|| metadata.auditor(request));
+    request.call_partitions(subrequests, move |results| {
+        if let Some(auditor) = auditor {
+            audit(&auditor, &body, &results);
+        }
+        response(&body, results)
+    })
+}
+
+/// Writes an audit line for each marker. `results` are in the order of the request.
+fn audit(auditor: &Auditor, request: &WriteTxnMarkersRequest, results: &Results<WriteMarker>) {
+    let mut results = results.iter();
+    for marker in &request.markers {
+        let producer_id = marker.producer_id;
+        let end = if marker.transaction_result { "committed" } else { "aborted" };
+        for topic in &marker.topics {
+            for (index, result) in topic.partition_indexes.iter().zip(results.by_ref()) {
+                auditor.record(Change {
+                    action: "end-transaction",
+                    resource: &Resource::topic(&topic.name),
+                    old: &"",
+                    new: &format_args!("partition={index} producer={producer_id} {end}"),
+                    outcome: Outcome::of(result.err().unwrap_or(ErrorCode::None)),
+                });
+            }
+        }
+    }
 }
 
 /// Answers a client that lacks the right on the cluster.

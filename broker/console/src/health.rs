@@ -520,9 +520,9 @@ fn lacking_journal(broker: &BrokerSnapshot) -> Vec<String> {
 }
 
 fn internal_errors(broker: &BrokerSnapshot) -> Vec<String> {
-    let problem = "A coordinator or a share partition has had an internal error in the last \
-                   minute. The broker retries by itself. Please report the error in its log.";
-    problem_if(broker.any_shard(|it| it.has_internal_error), problem)
+    let problem = "A request, a coordinator or a share partition has had an internal error in the \
+                   last minute. The node goes on by itself. Please report the error in its log.";
+    problem_if(broker.status.internal_errors.is_recent(), problem)
 }
 
 fn configuration_problems(broker: &BrokerSnapshot) -> Vec<String> {

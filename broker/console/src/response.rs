@@ -40,3 +40,7 @@ pub(crate) fn build_response(
 pub(crate) fn text(status: StatusCode, line: &str) -> HttpResponse {
     build_response(status, "text/plain; charset=utf-8", format!("{line}\n"))
 }
+
+/// The message for a request that has made Ringlog's code panic.
+pub(crate) const INTERNAL_ERROR: &str =
+    "The request has met a defect of Ringlog. Please report the error in the node's log.";

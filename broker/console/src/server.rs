@@ -21,8 +21,12 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use ringlog_config::tls::ListenerTls;
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::status::SharedStatus;
+use ringlog_shard::panics::contain;
 use ringlog_shard::tls::ServerTls;
 use ringlog_tools::registry::CLUSTER_ID_PATH;
+use std::task::Poll;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -58,6 +62,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What the port serves.
 pub(crate) struct HttpServices {
+    pub status: Arc<SharedStatus>,
+    pub clocks: Clocks,
     pub endpoints: MonitoringEndpoints,
     pub console: Option<Arc<Console>>,
     pub registry: Arc<registry::RegistryService>,
@@ -208,7 +214,7 @@ async fn serve(
                 progress.set(ConnectionActivity::idle_for(WRITE_TIMEOUT));
                 request.extensions_mut().insert(OnBody(Arc::new(begin_response)));
             }
-            let response = route(&site, request, peer, chain).await;
+            let response = contained(&site, route(&site, request, peer, chain)).await;
             let is_small = response.body().size_hint().lower() <= SMALL_BYTES as u64;
             progress.set(ConnectionActivity::idle_for(if is_small {
                 IDLE_TIMEOUT
@@ -247,6 +253,22 @@ async fn drain(mut stream: &mut dyn HttpStream) -> std::io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Waits for a response, and turns a panic on the way to it into the status 500. This thread keeps
+/// no data, but only sessions and limits.
+async fn contained(
+    site: &HttpServices,
+    response: impl Future<Output = HttpResponse>,
+) -> HttpResponse {
+    let mut response = pin!(response);
+    poll_fn(|cx| {
+        contain(|| response.as_mut().poll(cx)).unwrap_or_else(|panic| {
+            site.status.lock().internal_errors.add_request((site.clocks.now)(), "HTTP", &panic);
+            Poll::Ready(response::text(StatusCode::INTERNAL_SERVER_ERROR, response::INTERNAL_ERROR))
+        })
+    })
+    .await
 }
 
 async fn route(

@@ -239,7 +239,7 @@ impl ShardQuerier {
         let shards = self.shards();
         let snapshots = self.ask(detail);
         let mut status = self.status.lock().clone();
-        status.expire_new_address((self.clocks.now)());
+        status.expire((self.clocks.now)());
         BrokerSnapshot { shards, snapshots, status, was_ready: self.was_ready }
     }
 

@@ -9,9 +9,9 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{
     add_offsets_to_txn, add_partitions_to_txn, consumer_group_describe, consumer_group_heartbeat,
     delete_groups, describe_groups, describe_transactions, end_txn, heartbeat, init_producer_id,
-    join_group, leave_group, list_groups, list_transactions, offset_commit, offset_delete,
-    offset_fetch, share_group_describe, share_group_heartbeat, streams_group_describe,
-    streams_group_heartbeat, sync_group, txn_offset_commit,
+    join_group, leave_group, list_groups, list_transactions, offset_delete, offset_fetch,
+    share_group_describe, share_group_heartbeat, streams_group_describe, streams_group_heartbeat,
+    sync_group, txn_offset_commit,
 };
 
 use crate::group::{self, GroupError, share, streams};
@@ -80,7 +80,7 @@ pairs! {
         group::GroupEvent::ConsumerHeartbeat, group::GroupResponse::ConsumerHeartbeat;
     group::ConsumerDescribe => consumer_group_describe::DescribedGroup:
         group::GroupEvent::ConsumerDescribe, group::GroupResponse::ConsumerDescribe;
-    group::CommitOffsets => offset_commit::OffsetCommitResponse:
+    group::CommitOffsets => group::CommittedOffsets:
         group::GroupEvent::CommitOffsets, group::GroupResponse::CommitOffsets;
     group::TxnCommit => txn_offset_commit::TxnOffsetCommitResponse:
         group::GroupEvent::TxnCommit, group::GroupResponse::TxnCommit;

@@ -251,6 +251,17 @@ pub fn is_secret(name: &str) -> bool {
     shown_kind(name).is_none()
 }
 
+/// Whether the value of a setting may be shown, for a resource of any type. An unknown setting may
+/// be a password under a misspelled name.
+pub fn may_show(resource_type: i8, name: &str) -> bool {
+    match resource_type {
+        RESOURCE_TOPIC => topic_config::find(name).is_some(),
+        RESOURCE_GROUP => group_config::find(name).is_some(),
+        RESOURCE_BROKER => !is_secret(name),
+        _ => false,
+    }
+}
+
 /// Whether this is a broker setting for TLS or logins, of all listeners or of one.
 fn is_for_security(name: &str) -> bool {
     let base = broker_config::without_listener(name).unwrap_or(name);

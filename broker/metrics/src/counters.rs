@@ -249,8 +249,6 @@ pub struct ShardCounters {
     pub tier: crate::tier::TierMetrics,
     /// The share coordinators, and the calls to them.
     pub share_state: crate::share_state::ShareStateCounters,
-    /// The panics that were contained.
-    pub internal_errors: crate::internal_errors::InternalErrors,
     /// What retention and compaction have done.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory.
@@ -335,7 +333,6 @@ impl Default for ShardCounters {
             replication: Default::default(),
             tier: Default::default(),
             share_state: Default::default(),
-            internal_errors: Default::default(),
             cleanup: CleanupCounters::default(),
             producers_evicted: 0,
             tier_reads: Default::default(),

@@ -19,6 +19,7 @@
 //! leave then. Named limits bound the number of series.
 #![forbid(unsafe_code)]
 
+pub mod audit;
 mod backups;
 pub mod bucket;
 pub mod change_log;

@@ -3,12 +3,17 @@
 //! A logger is a path such as `ringlog_broker::node::cluster`, or `root`. Operators rely on these
 //! names, so they stay when code moves to another crate. A logger without a level of its own has
 //! the level of the nearest logger above it. Changes last until the process ends, as in Kafka.
+//!
+//! Invariant: the [audit logger](crate::audit) keeps the level that it had at the start, so no
+//! client can turn it off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tracing::level_filters::LevelFilter;
+
+use crate::audit;
 
 /// The logger above all others.
 pub const ROOT: &str = "root";
@@ -72,7 +77,8 @@ pub struct Loggers {
     names: BTreeSet<String>,
     /// The loggers that have a level of their own.
     levels: Levels,
-    /// The parts of `--log` that select by span or field. They stay as they are.
+    /// What no client can change: the level of the audit logger, and the parts of `--log` that
+    /// select by span or field.
     other_directives: Vec<String>,
     set_filter: SetFilter,
 }
@@ -111,11 +117,30 @@ impl<W: Write> Write for WithLoggerNames<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         const FIELD: &str = r#""target":""#;
         let mut line = String::from_utf8_lossy(bytes).into_owned();
-        if let Some(at) = line.rfind(FIELD).map(|at| at + FIELD.len())
-            && let Some((name, target)) = TARGETS.iter().rfind(|(_, it)| line[at..].starts_with(it))
-        {
-            line.replace_range(at..at + target.len(), name);
+        if let Some((head, target_and_rest)) = line.rsplit_once(FIELD) {
+            let mut targets = TARGETS.iter().rev();
+            let renamed = targets.find_map(|(name, target)| {
+                Some(format!("{head}{FIELD}{name}{}", target_and_rest.strip_prefix(target)?))
+            });
+            line = renamed.unwrap_or(line);
         }
+        self.0.write_all(line.as_bytes()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// Writes text log lines, each in one call, and escapes the line breaks inside them. Many lines
+/// quote a client, which could otherwise begin a line of its own, such as an audit line.
+pub struct SingleLines<W>(pub W);
+
+impl<W: Write> Write for SingleLines<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(bytes);
+        let text = text.strip_suffix('\n').unwrap_or(&text);
+        let line = text.replace('\n', "\\n").replace('\r', "\\r") + "\n";
         self.0.write_all(line.as_bytes()).map(|()| bytes.len())
     }
 
@@ -151,7 +176,9 @@ fn level_of(levels: &Levels, name: &str) -> LevelFilter {
 
 impl Loggers {
     fn new(filter: &str, set_filter: SetFilter) -> Loggers {
-        let (levels, other_directives) = parse(filter);
+        let (mut levels, mut other_directives) = parse(filter);
+        other_directives.push(format!("{}={}", audit::LOGGER, level_of(&levels, audit::LOGGER)));
+        levels.retain(|name, _| !name.starts_with(audit::LOGGER));
         let names = BUILT_IN.into_iter().map(String::from).chain(levels.keys().cloned()).collect();
         Loggers { names, levels, other_directives, set_filter }
     }
@@ -163,11 +190,14 @@ impl Loggers {
 
     /// Every logger with the name of the level that applies to it.
     pub fn all(&self) -> impl Iterator<Item = (&str, &'static str)> {
-        self.names.iter().map(|name| {
-            let level = level_of(&self.levels, name);
-            let known = LEVELS.iter().find(|(_, known)| *known == level);
-            (name.as_str(), known.unwrap_or(&LEVELS[0]).0)
-        })
+        self.names.iter().map(|name| (name.as_str(), self.level_name(name)))
+    }
+
+    /// Kafka's name of the level that applies to a logger.
+    pub fn level_name(&self, logger: &str) -> &'static str {
+        let level = level_of(&self.levels, logger);
+        let known = LEVELS.iter().find(|(_, known)| *known == level);
+        known.unwrap_or(&LEVELS[0]).0
     }
 
     /// Gives a logger a level of its own, or with `None` takes that away.
@@ -192,6 +222,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_text_can_begin_a_line_of_its_own() {
+        let mut log = SingleLines(Vec::new());
+        log.write_all(b"WARN why=a\r\nINFO audit\n").unwrap();
+        assert_eq!(log.0, b"WARN why=a\\r\\nINFO audit\n");
+    }
+
+    #[test]
     fn a_change_keeps_the_rest_of_the_filter_and_reaches_the_loggers_below() {
         let (sender, filters) = channel();
         let set_filter = Box::new(move |filter: &str| sender.send(filter.to_string()).unwrap());
@@ -201,9 +238,13 @@ mod tests {
         assert_eq!((level(&loggers, "mio"), level(&loggers, ROOT)), ("TRACE", "WARN"));
 
         loggers.set(ROOT, Some(LevelFilter::OFF));
-        assert_eq!(filters.try_recv().unwrap(), "mio=trace,ringlog_broker=debug,off,[span]=info");
+        let fixed = "[span]=info,ringlog_broker::audit=debug";
+        assert_eq!(
+            filters.try_recv().unwrap(),
+            format!("mio=trace,ringlog_broker=debug,off,{fixed}")
+        );
         loggers.set("ringlog_broker", None);
-        assert_eq!(filters.try_recv().unwrap(), "mio=trace,off,[span]=info");
+        assert_eq!(filters.try_recv().unwrap(), format!("mio=trace,off,{fixed}"));
         assert_eq!(level(&loggers, "ringlog_broker::serve"), "FATAL");
     }
 }

@@ -76,7 +76,8 @@ pub fn page(snapshots: &[ShardSnapshot], info: &ProcessInfo) -> String {
     replicas(&mut text, &shards);
     let share_state = Vec::from_iter(shards.iter().map(|it| it.metrics.share_state));
     text.sums(&crate::share_state::SUMS, &share_state);
-    crate::internal_errors::report(&mut text, shards.iter().map(|it| it.metrics.internal_errors));
+    crate::internal_errors::report(&mut text, &info.status.internal_errors);
+    crate::audit::families(&mut text, info.status.audit);
     text.sums(&crate::tier::SUMS, &Vec::from_iter(shards.iter().map(|it| it.metrics.tier)));
     membership(&mut text, snapshots, &info.status);
     if let Some(controller) = &info.status.controller {

@@ -172,8 +172,6 @@ pub struct ShardMetrics {
     pub producers_evicted: u64,
     /// The share coordinators and the calls to them, since the start.
     pub share_state: crate::share_state::ShareStateCounters,
-    /// The panics that were contained, since the start.
-    pub internal_errors: u64,
     /// The reads from the bucket, since the start.
     pub tier_reads: crate::tier_reads::TierReadCounters,
     /// The metrics of share partitions.
@@ -305,8 +303,6 @@ pub struct ShardSnapshot {
     pub compaction_warning: Option<String>,
     /// The warning about a follower whose lag keeps growing, if one is due.
     pub lag_warning: Option<String>,
-    /// Whether a coordinator or a share partition has panicked recently.
-    pub has_internal_error: bool,
     /// Whether the shard should have journals, and cannot write them.
     pub lacks_journal: bool,
     /// What the shard has done in its last measurement.

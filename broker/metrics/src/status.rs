@@ -13,7 +13,9 @@ use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_shard::ReactorBackend;
 use ringlog_wire::api::quorum::SharedCommit;
 
+use crate::audit::{AuditCounts, AuditLog};
 use crate::cpu_limit::CpuLimitStatus;
+use crate::internal_errors::InternalErrors;
 use crate::quorum::QuorumMetrics;
 use crate::refusals::RefusalMetrics;
 use crate::registry::RegistryStatus;
@@ -216,7 +218,7 @@ pub struct ProcessStatus {
     pub opening: OpeningProgress,
     /// Whether the broker has begun to read its clients' requests.
     pub has_served: bool,
-    /// Present from the start until [`ProcessStatus::expire_new_address`] removes it.
+    /// Present from the start until [`ProcessStatus::expire`] removes it.
     pub new_address: Option<NewAddress>,
     /// The running brokers to which this broker cannot connect.
     pub unreachable_brokers: Vec<UnreachableBroker>,
@@ -246,12 +248,17 @@ pub struct ProcessStatus {
     pub console: ConsoleCounts,
     /// The state of the schema registry.
     pub registry: RegistryStatus,
+    /// The panics that the node has survived.
+    pub internal_errors: InternalErrors,
+    /// The audit lines since the start. The counts are at most a second old.
+    pub audit: AuditCounts,
 }
 
 impl ProcessStatus {
-    /// Forgets that the node's address is new, if everybody knows it by `now`.
-    pub fn expire_new_address(&mut self, now: Instant) {
-        self.new_address.take_if(|it| it.known_at <= now);
+    /// Forgets what is reported only for some time, if that time is over at `now`.
+    pub fn expire(&mut self, now: Instant) {
+        self.new_address.take_if(|address| address.known_at <= now);
+        self.internal_errors.expire(now);
     }
 
     /// Why this node's controller has stopped, if it is the only voter. Only a restart brings an
@@ -280,11 +287,21 @@ pub struct HealthFindings {
 
 /// The current [`ProcessStatus`], shared by all threads. It is never locked on the data path.
 #[derive(Debug, Default)]
-pub struct SharedStatus(Mutex<ProcessStatus>);
+pub struct SharedStatus {
+    status: Mutex<ProcessStatus>,
+    /// Where all threads report administrative changes.
+    pub audit_log: Arc<AuditLog>,
+}
 
 impl SharedStatus {
     /// Locks the status, to read or change it.
     pub fn lock(&self) -> MutexGuard<'_, ProcessStatus> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Does the audit log's work of one second. Exactly one thread of a node calls this.
+    pub fn tick_audit_log(&self) {
+        let counts = self.audit_log.tick();
+        self.lock().audit = counts;
     }
 }

@@ -19,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod audit;
+mod changes;
 mod error;
 mod findings;
 mod handle;
@@ -33,6 +34,7 @@ mod state;
 mod tests;
 mod versions;
 
+pub use changes::RegistryChange;
 pub use error::{Error, RegistryErrorCode};
 pub use findings::{
     ParserRequest, ParserResults, SchemaMeaning, SchemaParser, SchemaText, SchemaTexts,

@@ -740,6 +740,7 @@ pub fn envelope_of(principal: &Principal, host: [u8; 4]) -> api::envelope::Envel
         request_data: encode_request(&API, 0, 1, None, write).split_off(4),
         request_principal: Some(principal.encode()),
         client_host_address: host.into(),
+        is_audited: false,
     }
 }
 

@@ -1,4 +1,5 @@
-//! A panic in a coordinator or a share partition fails only that part. Any other panic aborts.
+//! A panic in a handler, a controller's decision, a coordinator or a share partition fails only
+//! that part. Any other panic aborts.
 //!
 //! The panics come from settings that bypass the checks of the configuration.
 
@@ -45,7 +46,31 @@ fn check_survival(broker: &Broker) {
     assert!(errors(broker) < 5.0);
 }
 
-fn a_request_panics() {
+fn a_handler_panics() {
+    let broker = broker_with("default.replication.factor", "none");
+    let bystander = &mut broker.client();
+    let client = &mut broker.client();
+    drop(send(client, "Metadata topics name=new allow_auto_topic_creation"));
+    assert!(client.frame().is_none());
+    insist(bystander, "ListGroups");
+    check_survival(&broker);
+}
+
+/// The controller resigns, because the decision may have left its state half changed.
+fn a_decision_panics() {
+    let options = Options { http: "127.0.0.1:0", ..Options::two_shards() };
+    let broker =
+        Broker::start_changed(Dir::fresh(), options, |config| config.defaults.num_partitions = 0);
+    let client = &mut broker.client();
+    client.create("before", 1);
+    let create =
+        "CreateTopics topics name=t num_partitions=-1 replication_factor=-1 timeout_ms=60000";
+    assert_eq!(call(client, create), UnknownServerError);
+    check_survival(&broker);
+    insist(client, "DeleteTopics version=5 topic_names=before timeout_ms=60000");
+}
+
+fn a_coordinators_request_panics() {
     let broker = broker_with("group.consumer.assignors", "none");
     let client = &mut broker.client();
     let waiter = &mut broker.client();
@@ -101,10 +126,12 @@ fn only_contained_panics_are_survived() {
     if std::env::var_os(CHILD).is_some() {
         assert!(std::panic::catch_unwind(|| contain(|| panic!("this fails a test"))).is_err());
         abort_on_panic();
-        a_request_panics();
+        a_handler_panics();
+        a_decision_panics();
+        a_coordinators_request_panics();
         a_load_panics();
         a_share_partition_panics();
-        assert_eq!(contain::<()>(|| panic!("inside")).unwrap_err().message, "inside");
+        assert!(contain::<()>(|| panic!("inside")).unwrap_err().message.ends_with(": inside"));
         panic!("the last panic");
     }
     let output = Command::new("sh")

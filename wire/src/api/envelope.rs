@@ -19,6 +19,9 @@ messages! {
         request_principal: Option<Vec<u8>> => 0+, null 0+, default Some(Vec::new());
         /// The client's IP address: 4 or 16 bytes.
         client_host_address: Vec<u8> => 0+;
+        /// Ringlog's own field, which Kafka ignores: the broker writes the request's audit lines,
+        /// so the controller does not.
+        is_audited: bool => 0+ ignorable, tag 10060;
     }
 
     /// The controller's response to the client.

@@ -29,6 +29,7 @@ pub mod logins;
 mod peers;
 mod probes;
 mod requests;
+mod runner;
 mod store;
 
 use std::fmt::Display;
@@ -142,11 +143,12 @@ impl ControllerThread {
             peers: VoterLinks::new(node.quorum.config().me.id),
             node,
             store: Arc::new(Mutex::new(store)),
-            status,
+            status: Arc::clone(&status),
             resolver,
             requests: ControllerRequests::new(
                 ControllerListener::new(config, logins),
                 config.authorizer.clone(),
+                status,
             ),
             probes: LivenessProbes::default(),
             is_alone,
@@ -541,6 +543,9 @@ impl Service for ControllerThread {
             self.tick_ms = now_ms + TICK_MS;
             self.requests.inbound.lines.report();
             self.requests.audit.tick();
+            if self.is_alone {
+                self.status.tick_audit_log();
+            }
             for id in self.node.active().into_iter().flat_map(|it| it.missing_brokers(now_ms)) {
                 self.probes.suspect(&self.node, Some(id), ProbeReason::Missing);
             }

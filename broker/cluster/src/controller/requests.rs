@@ -1,53 +1,33 @@
-//! Runs the requests of the controller listener, and holds each response back until it may be sent.
+//! Takes the requests of the controller listener, and holds each response back until it may be
+//! sent.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
+use ringlog_api::audit::AuditedRequest;
 use ringlog_api::controller::{ControllerCall, ControllerOutcome};
 use ringlog_api::guard::{AccessPolicy, AuthorizationAudit};
-use ringlog_api::right::{AuthorizedPart, RequiredRight};
-use ringlog_api::table::{ApiSpec, ControllerHandler, ForwardingMode, ListenerKind};
-use ringlog_api::{BadRequest, HandlerOutcome, Request, ResponseTarget, forward, table};
+use ringlog_api::{ResponseTarget, forward};
 use ringlog_config::random_uuid;
 use ringlog_controller::decisions::ControllerNode;
-use ringlog_metadata::access::{Authorizer, Principal};
+use ringlog_metadata::access::Authorizer;
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::{MetadataImage, MetadataPosition};
 use ringlog_metrics::resources::ExhaustedResource;
+use ringlog_metrics::status::SharedStatus;
 use ringlog_net::link::OutgoingLink;
 use ringlog_shard::ConnId;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_user_scram_credentials;
-use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
-use ringlog_wire::api::fetch::{self, FetchRequest};
-use ringlog_wire::message::Message;
-use ringlog_wire::{ErrorCode, frame};
+use ringlog_wire::api::fetch::FetchRequest;
 use rustc_hash::FxHashMap;
 
 use super::ControllerReactor;
-use super::inbound::{ControllerListener, HeaderError, ParsedRequest, RequestFrame};
+use super::inbound::{ControllerListener, ParsedRequest};
 use super::probes::{LivenessProbes, ProbeReason};
+use super::runner::{RequestError, RequestRunner, Sender, spec_of};
 
 /// The longest time that a fetch of the metadata log is held, in milliseconds.
 const FETCH_WAIT_MS_MAX: i64 = 30_000;
-
-/// The largest Fetch request. A real one names a single partition, and is kept while it waits.
-const FETCH_BYTES_MAX: usize = 4096;
-
-/// Why a request ends its connection.
-#[derive(Debug, thiserror::Error)]
-enum RequestError {
-    #[error(transparent)]
-    Header(#[from] HeaderError),
-    #[error(transparent)]
-    Body(#[from] BadRequest),
-    #[error("a Fetch request has more than {FETCH_BYTES_MAX} bytes")]
-    FetchTooLong,
-    #[error("the controller has not loaded the ACLs yet, and {0:?} is not in its super.users")]
-    AclsNotLoaded(String),
-    /// The check of the rights has closed the connection for this reason.
-    #[error("{0}")]
-    Denied(String),
-}
 
 /// What a request in progress waits for.
 enum DelayedRequest {
@@ -79,16 +59,17 @@ pub struct ControllerRequests {
     /// The report, while the cluster has such ACLs.
     pub unenforced_acls: Option<String>,
     pub audit: AuthorizationAudit,
-}
-
-fn spec_of(key: i16) -> Option<&'static ApiSpec> {
-    table::find(ListenerKind::Controller, key)
+    /// The changes whose audit lines wait until the log is committed up to a record. They do not
+    /// belong to a connection, or a client could escape them by closing it.
+    unaudited: Vec<(MetadataPosition, AuditedRequest, Vec<u8>)>,
+    status: Arc<SharedStatus>,
 }
 
 impl ControllerRequests {
     pub fn new(
         inbound: ControllerListener,
         authorizer: Option<Arc<Authorizer>>,
+        status: Arc<SharedStatus>,
     ) -> ControllerRequests {
         ControllerRequests {
             inbound,
@@ -98,6 +79,8 @@ impl ControllerRequests {
             reports_acls: false,
             unenforced_acls: None,
             audit: AuthorizationAudit::default(),
+            unaudited: Vec::new(),
+            status,
         }
     }
 
@@ -147,11 +130,17 @@ impl ControllerRequests {
                     reactor.wall_time(),
                     random_uuid,
                 );
-                let outcome = if self.inbound.trusted.contains(&frame.conn) {
-                    run(&mut call, &request)
+                let sender = if self.inbound.trusted.contains(&frame.conn) {
+                    Sender::OwnBroker
                 } else {
-                    run_if_allowed(&mut call, &request)
-                }?;
+                    Sender::Peer
+                };
+                let mut runner = RequestRunner {
+                    status: &self.status,
+                    unaudited: &mut self.unaudited,
+                    now: reactor.now(),
+                };
+                let outcome = runner.run(&mut call, &request, sender)?;
                 let ControllerCall { alive, suspect, errors, .. } = call;
                 // The only policy protects the nodes' logins. All other cases are fixed limits.
                 if let Some((api, codes)) = errors
@@ -210,6 +199,7 @@ impl ControllerRequests {
 
     /// Sends the responses that may be sent now.
     pub fn release(&mut self, reactor: &mut ControllerReactor, node: &ControllerNode) {
+        self.write_audit_lines(node);
         if !node.quorum.may_send() {
             return;
         }
@@ -236,6 +226,17 @@ impl ControllerRequests {
         });
     }
 
+    /// Writes the audit lines of the changes that are committed, or whose outcome this controller
+    /// will never learn.
+    fn write_audit_lines(&mut self, node: &ControllerNode) {
+        let settled =
+            self.unaudited.extract_if(.., |(last, ..)| node.is_committed(*last) != Some(false));
+        for (last, audited, response) in settled {
+            let is_committed = node.is_committed(last).is_some();
+            audited.finish(is_committed.then_some(&response));
+        }
+    }
+
     /// The times at which held fetches, failed logins and queued requests have to be answered.
     pub fn deadlines_ms(&self, now_ms: i64) -> impl Iterator<Item = i64> {
         let fetches = self.waiting.values().filter_map(move |waiting| match waiting {
@@ -257,121 +258,4 @@ impl ControllerRequests {
         self.inbound.close_all(reactor);
         self.waiting.clear();
     }
-}
-
-/// Like [`run`], but only as far as the client's rights go.
-fn run_if_allowed(
-    call: &mut ControllerCall<'_>,
-    request: &Request<'_>,
-) -> Result<ControllerOutcome, RequestError> {
-    let spec = spec_of(request.api.key).expect("the request's header was checked");
-    if spec.forwarding != ForwardingMode::Never && call.policy.authorizer.is_some() {
-        // The check of the rights decodes such a request.
-        spec.limit.check(request)?;
-    }
-    let right = spec.controller_right;
-    let is_ordinary = |it: &Arc<Authorizer>| !it.is_super_user(request.principal);
-    if !call.node.is_loaded()
-        && !matches!(right, RequiredRight::Nothing)
-        && call.policy.authorizer.is_some_and(is_ordinary)
-    {
-        // A closed connection makes the peer try again, which an error code would not.
-        return Err(RequestError::AclsNotLoaded(request.principal.to_string()));
-    }
-    // The handler resolves topic ids in the metadata that is not committed yet.
-    let image = call.node.active().map_or(call.node.image(), |active| active.image());
-    match right.admit(&call.policy.guard(request), image, request) {
-        Ok(None) => run(call, request),
-        Ok(Some(AuthorizedPart { body, complete })) => {
-            Ok(match run(call, &Request { body: &body, ..*request })? {
-                ControllerOutcome::Now(response) => {
-                    ControllerOutcome::Now(complete(response).bytes)
-                }
-                ControllerOutcome::WhenCommitted(response) => {
-                    ControllerOutcome::WhenCommitted(complete(response).bytes)
-                }
-                other => other,
-            })
-        }
-        Err(HandlerOutcome::Respond(refusal)) => Ok(ControllerOutcome::Now(refusal.bytes)),
-        Err(HandlerOutcome::Close(why) | HandlerOutcome::TooLarge(why)) => {
-            Err(RequestError::Denied(why))
-        }
-        Err(_) => unreachable!("a refusal is a reply or closes the connection"),
-    }
-}
-
-/// Runs one request.
-fn run(
-    call: &mut ControllerCall<'_>,
-    request: &Request<'_>,
-) -> Result<ControllerOutcome, RequestError> {
-    let malformed = |error| BadRequest::Malformed { api: request.api.name, error };
-    let spec = spec_of(request.api.key).expect("the request's header was checked");
-    spec.limit.check(request)?;
-    if spec.forwarding != ForwardingMode::Never {
-        forward::check_size(request)?;
-    } else if *request.api == fetch::API && request.body.len() > FETCH_BYTES_MAX {
-        return Err(RequestError::FetchTooLong);
-    }
-    match spec.controller.expect("a controller serves this API") {
-        ControllerHandler::Plain(handle) => Ok(handle(call, request).map_err(malformed)?),
-        ControllerHandler::Envelope => {
-            let envelope =
-                EnvelopeRequest::read(request.version, request.body).map_err(malformed)?;
-            Ok(unwrap(call, request, envelope))
-        }
-    }
-}
-
-/// Runs the request in an envelope, and wraps its response (`broker/KRAFT.md` F4).
-fn unwrap(
-    call: &mut ControllerCall<'_>,
-    outer: &Request<'_>,
-    envelope: EnvelopeRequest,
-) -> ControllerOutcome {
-    let to = outer.response_target();
-    let refuse = |error_code| {
-        ControllerOutcome::Now(
-            to.respond(&EnvelopeResponse { error_code, ..Default::default() }).bytes,
-        )
-    };
-    let wrap = |response: Vec<u8>, metadata_offset| {
-        let response_data = response.get(frame::SIZE_BYTES..).map(<[u8]>::to_vec);
-        to.respond(&EnvelopeResponse {
-            response_data,
-            error_code: ErrorCode::None,
-            metadata_offset,
-        })
-        .bytes
-    };
-    if call.node.active().is_none() {
-        return refuse(ErrorCode::NotController);
-    }
-    let Some(principal) = envelope.request_principal.as_deref().and_then(Principal::decode) else {
-        return refuse(ErrorCode::PrincipalDeserializationFailure);
-    };
-    let Some(peer) = address_of(&envelope.client_host_address) else {
-        return refuse(ErrorCode::InvalidRequest);
-    };
-    let inner = RequestFrame { conn: outer.conn, principal, peer, bytes: envelope.request_data };
-    let forwardable =
-        |key| spec_of(key).filter(|spec| spec.may_be_forwarded()).map(|spec| spec.api);
-    let Ok(ParsedRequest::Request(request)) = inner.parse(forwardable) else {
-        return refuse(ErrorCode::UnsupportedVersion);
-    };
-    match run_if_allowed(call, &request) {
-        Ok(ControllerOutcome::Now(response)) => ControllerOutcome::Now(wrap(response, -1)),
-        Ok(ControllerOutcome::WhenCommitted(response)) => {
-            ControllerOutcome::WhenCommitted(wrap(response, call.node.quorum.log().last().offset))
-        }
-        Ok(ControllerOutcome::NotActive) => refuse(ErrorCode::NotController),
-        Ok(ControllerOutcome::Fetch(_)) | Err(_) => refuse(ErrorCode::InvalidRequest),
-    }
-}
-
-/// Reads the client's address from an envelope.
-fn address_of(bytes: &[u8]) -> Option<IpAddr> {
-    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }

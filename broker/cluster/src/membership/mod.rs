@@ -361,7 +361,7 @@ impl MembershipThread {
     /// without this broker.
     fn check_new_address(&mut self, now: Instant) {
         let MembershipStart { status, statics, node_id, .. } = &self.start;
-        status.lock().expire_new_address(now);
+        status.lock().expire(now);
         if !self.membership.awaits_dns {
             return;
         }

@@ -26,11 +26,13 @@ use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use ringlog_client::{Error, ErrorKind};
 use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, HttpListen};
+use ringlog_metadata::access::Principal;
 use ringlog_metrics::ShardQuery;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_shard::ShardSender;
+use ringlog_shard::panics::contain;
 use ringlog_wire::sasl::{SaslMechanism, Secret};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -180,7 +182,7 @@ impl Console {
             return Err(ConsoleError::other_site());
         }
         let is_post = request.method() == Method::POST;
-        let name = &request.uri().path()[5..];
+        let name = request.uri().path().strip_prefix("/api/").unwrap_or_default();
         let access = self.access(request.headers());
         let user = self.user(access, request.headers());
         match (name, is_post) {
@@ -292,13 +294,15 @@ impl Console {
             return Err(ConsoleError::invalid("This console has no login."));
         };
         let form: LoginForm = parse(&read_body(request, LOGIN_BYTES_MAX).await?)?;
-        let user = Arc::new(form.into_user(&self.mechanisms)?);
-        let credentials = user.credentials.clone().ok_or_else(ConsoleError::needs_login)?;
-        let is_accepted = self.registry.logins.accepts(listener, credentials, peer).await;
-        if !is_accepted.map_err(|why| Error::new(ErrorKind::Unavailable, why.message))? {
+        let claimed = form.into_user(&self.mechanisms)?;
+        let credentials = claimed.credentials.clone().ok_or_else(ConsoleError::needs_login)?;
+        let principal = self.registry.logins.console_principal(listener, credentials, peer).await;
+        let principal = principal.map_err(|why| Error::new(ErrorKind::Unavailable, why.message))?;
+        if principal.is_none() {
             let why = "The login has failed. Check the name, the password and the mechanism.";
             return Err(Error::new(ErrorKind::LoginFailed, why).into());
         }
+        let user = Arc::new(ConsoleUser { principal, ..claimed });
         let permit = self.logins.clone().acquire_owned().await.map_err(|_| ConsoleError::busy())?;
         let console = self.clone();
         let candidate = user.clone();
@@ -348,11 +352,18 @@ impl Console {
                 body: &body,
                 health,
                 node,
-                user: name,
+                principal: user.principal.as_ref().unwrap_or(&Principal::ANONYMOUS),
                 peer,
                 registry,
             };
-            let response = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));
+            // A panic also drops the operation's Kafka client, which may be in mid-request.
+            let clients = console.clients()?;
+            let response = contain(|| clients.with(&user, |admin| (operation.run)(admin, &call)));
+            let response = response.unwrap_or_else(|panic| {
+                let now = (console.clocks.now)();
+                node.status.lock().internal_errors.add_request(now, "console", &panic);
+                Err(Error::new(ErrorKind::Other, response::INTERNAL_ERROR).into())
+            });
             let has_failed = |kind| response.as_ref().is_err_and(|problem| problem.is(kind));
             if has_failed(ErrorKind::LoginFailed) {
                 console.end_session(&user);

@@ -5,6 +5,7 @@ mod access;
 mod schemas;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -16,6 +17,8 @@ use ringlog_client::{
     RecordsToDelete, ResetPlan, ResetTarget, StartPosition,
 };
 use ringlog_config::Config;
+use ringlog_metadata::access::{Principal, Resource};
+use ringlog_metrics::audit::{Actor, Change, Entrance, Outcome};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::{LeaderChange, SharedStatus};
 use ringlog_schemas::{MessageDecoder, SchemaWorkers};
@@ -146,7 +149,7 @@ pub(super) struct ConsoleCall<'a> {
     /// The body of `/health`.
     pub health: Value,
     pub node: &'a NodeInfo,
-    pub user: &'a str,
+    pub principal: &'a Principal,
     pub peer: IpAddr,
     /// The built-in schema registry, with the user's rights.
     pub registry: crate::registry::RegistrySession<'a>,
@@ -169,12 +172,20 @@ impl ConsoleCall<'_> {
         }
     }
 
-    /// Logs a change that the cluster has accepted. The broker sees only its own address.
-    fn done(&self, action: &str, name: &str, result: impl Serialize) -> OperationResult {
-        let user = self.user;
-        let peer = self.peer;
-        tracing::info!(?user, %peer, action, ?name, "a change was made in the console");
-        json(result)
+    /// Writes the audit line for a change, and answers with its result. The broker's own line has
+    /// the old and the new value, but only this line has the browser's address.
+    fn audited(
+        &self,
+        action: &'static str,
+        resource: &dyn Display,
+        result: Result<impl Serialize, Error>,
+    ) -> OperationResult {
+        let result = result.map_err(ConsoleError::from);
+        let outcome = result.as_ref().map_or_else(ConsoleError::outcome, |_| Outcome::Done);
+        let actor = Actor::new(self.principal, self.peer, None, Entrance::Console);
+        let auditor = self.node.status.audit_log.auditor(actor);
+        auditor.record(Change { action, resource, old: &"", new: &"", outcome });
+        json(result?)
     }
 }
 
@@ -232,7 +243,7 @@ fn settings(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
 
 fn create_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let topic: NewTopic = parse(call.body)?;
-    call.done("create a topic", &topic.name, admin.create_topic(&topic)?)
+    call.audited("create-topic", &Resource::topic(&topic.name), admin.create_topic(&topic))
 }
 
 fn change_settings(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
@@ -243,8 +254,14 @@ fn change_settings(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult
         delete: Vec<String>,
     }
     let Change { scope, set, delete } = parse(call.body)?;
-    admin.change_settings(&scope, &set, &delete)?;
-    call.done("change settings", &scope.to_string(), ())
+    let resource = match &scope {
+        ConfigScope::Topic(name) => Resource::topic(name).to_string(),
+        ConfigScope::Group(name) => Resource::group(name).to_string(),
+        ConfigScope::Broker(id) => format!("Broker:{id}"),
+        ConfigScope::Cluster => "Broker:<default>".into(),
+        ConfigScope::Loggers(id) => format!("Loggers:{id}"),
+    };
+    call.audited("change-setting", &resource, admin.change_settings(&scope, &set, &delete))
 }
 
 fn plan_trim(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
@@ -266,8 +283,7 @@ fn trim(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
         plan: Vec<RecordsToDelete>,
     }
     let Plan { name, plan } = parse(call.body)?;
-    admin.trim(&name, &plan)?;
-    call.done("delete records", &name, ())
+    call.audited("delete-records", &Resource::topic(&name), admin.trim(&name, &plan).map(drop))
 }
 
 fn abort_transaction(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
@@ -278,8 +294,8 @@ fn abort_transaction(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResu
         start_offset: i64,
     }
     let RecordCoordinates { topic, partition, start_offset } = parse(call.body)?;
-    admin.abort_transaction(&topic, partition, start_offset)?;
-    call.done("abort a transaction", &format!("{topic}-{partition} at {start_offset}"), ())
+    let aborted = admin.abort_transaction(&topic, partition, start_offset);
+    call.audited("end-transaction", &Resource::topic(&topic), aborted.map(drop))
 }
 
 fn grow_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
@@ -289,8 +305,8 @@ fn grow_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
         partitions: i32,
     }
     let Growth { name, partitions } = parse(call.body)?;
-    admin.add_partitions(&name, partitions)?;
-    call.done("add partitions", &name, ())
+    let added = admin.add_partitions(&name, partitions);
+    call.audited("add-partitions", &Resource::topic(&name), added.map(drop))
 }
 
 #[derive(Deserialize)]
@@ -300,8 +316,7 @@ struct NameParameter {
 
 fn delete_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let NameParameter { name } = parse(call.body)?;
-    admin.delete_topic(&name)?;
-    call.done("delete a topic", &name, ())
+    call.audited("delete-topic", &Resource::topic(&name), admin.delete_topic(&name))
 }
 
 fn message(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
@@ -327,7 +342,7 @@ fn produce(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let key = key.map(String::into_bytes);
     let value = value.map(String::into_bytes);
     let message = NewMessage { partition, key, value, headers, timestamp: None };
-    call.done("produce a message", &topic, admin.produce(&topic, message)?)
+    call.audited("produce", &Resource::topic(&topic), admin.produce(&topic, message))
 }
 
 fn group(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
@@ -369,12 +384,10 @@ fn plan_reset(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
 /// Commits exactly the offsets that the user has seen in the preview.
 fn reset_group(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let plan: ResetPlan = parse(call.body)?;
-    admin.apply_reset(&plan)?;
-    call.done("reset a group's offsets", &plan.group, ())
+    call.audited("reset-offset", &Resource::group(&plan.group), admin.apply_reset(&plan))
 }
 
 fn delete_group(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let NameParameter { name } = parse(call.body)?;
-    admin.delete_group(&name)?;
-    call.done("delete a group", &name, ())
+    call.audited("delete-group", &Resource::group(&name), admin.delete_group(&name))
 }

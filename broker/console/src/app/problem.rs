@@ -2,6 +2,7 @@
 
 use hyper::StatusCode;
 use ringlog_client::{Error, ErrorKind};
+use ringlog_metrics::audit::Outcome;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -45,6 +46,15 @@ impl ConsoleError {
 
     pub fn is(&self, kind: ErrorKind) -> bool {
         self.kind == Some(kind)
+    }
+
+    /// What has become of a change that has ended with this error.
+    pub fn outcome(&self) -> Outcome {
+        // After a lost connection or a timeout, the cluster may still have made the change.
+        if self.status.is_server_error() {
+            return Outcome::Unknown;
+        }
+        Outcome::RefusedByHttp(self.status.as_u16().into())
     }
 
     /// Whether the console itself has refused the request, to protect the broker.

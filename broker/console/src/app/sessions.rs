@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ringlog_metadata::access::Principal;
 use ringlog_wire::sasl::login::SaslCredentials;
 use ringlog_wire::sasl::{SaslMechanism, Secret};
 use serde::Deserialize;
@@ -37,6 +38,8 @@ pub(super) struct ConsoleUser {
     /// every port of the host, so the cookie alone must not be enough.
     pub key: Secret,
     pub credentials: Option<Arc<SaslCredentials>>,
+    /// Who the credentials have proved the user to be.
+    pub principal: Option<Principal>,
 }
 
 /// What the login page sends.
@@ -76,6 +79,7 @@ impl LoginForm {
             token: random_secret(),
             key: random_secret(),
             credentials: Some(Arc::new(credentials)),
+            principal: None,
         })
     }
 }

@@ -129,7 +129,8 @@ impl RegistryService {
             let request = RegistryRequest::parse(method.as_str(), uri.path(), query, &body)?;
             Ok(PendingRequest::new(request, method, uri.path(), user))
         };
-        let call = if is_small { parse() } else { self.queries.run(parse).await }?;
+        let call =
+            if is_small { parse() } else { self.queries.run(self.node.contained(parse)).await }?;
 
         let text = self.run(call, RETRY_TIME).await?;
         let charge = self.response_budget.clone().try_acquire_many_owned(cost(text.len()));

@@ -264,15 +264,16 @@ impl HttpLogins {
         Ok(Some(checked.principal))
     }
 
-    /// Whether `listener` accepts the credentials with which `peer` logs in to the console.
-    pub async fn accepts(
+    /// The principal that `listener` gives to the credentials with which `peer` logs in to the
+    /// console, or `None` if it does not accept them.
+    pub async fn console_principal(
         &self,
         listener: ListenerId,
         credentials: Arc<SaslCredentials>,
         peer: IpAddr,
-    ) -> Result<bool, Error> {
+    ) -> Result<Option<Principal>, Error> {
         let Some(settings) = self.node.config.logins.of(listener).cloned() else {
-            return Ok(false);
+            return Ok(None);
         };
         let attempt = self.begin_attempt(peer, &settings, true).await;
         let share = self.threads.share(RequestOwner::Address(source(peer))).await;
@@ -285,7 +286,7 @@ impl HttpLogins {
             Some(_) => attempt.succeed(),
             None => self.fail(attempt, "console", peer).await,
         }
-        Ok(checked.is_some())
+        Ok(checked.map(|checked| checked.principal))
     }
 
     async fn begin_attempt(

@@ -25,14 +25,16 @@ use std::time::Duration;
 
 use hyper::Method;
 use ringlog_config::{Config, RegistryAccess};
+use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::internal_topics::SCHEMAS_TOPIC;
 use ringlog_metrics::ShardQuery;
+use ringlog_metrics::audit::{Actor, Auditor, Change, Entrance, Outcome};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_registry::{
-    Error, ParserRequest, ParserResults, RegistryAction, RegistryErrorCode, RegistryRecord,
-    RegistryRequest,
+    Error, ParserRequest, ParserResults, RegistryAction, RegistryChange, RegistryErrorCode,
+    RegistryRecord, RegistryRequest,
 };
 use ringlog_schemas::{SchemaWorkers, WORKERS_MAX};
 use ringlog_shard::ShardSender;
@@ -97,6 +99,15 @@ impl PendingRequest {
             parser_share: OnceLock::new(),
         })
     }
+}
+
+/// The next step of a request.
+struct Decision {
+    step: RegistryAction,
+    /// The position of the state on which it was decided.
+    seen: ReplayPosition,
+    /// What the step changes, if it is a write.
+    changes: Vec<RegistryChange>,
 }
 
 /// The permission to write. A node's requests take it in order, so they do not outdate each other.
@@ -208,6 +219,13 @@ impl RegistryService {
         let late = "The request has taken too long. If it was a change, that may have been stored.";
         let result = timeout(REQUEST_TIME_MAX, work).await;
         let result = result.map_err(|_| Error::new(RegistryErrorCode::Timeout, late))?;
+        // A write that may have been stored has had its lines.
+        if let Err(error) = &result
+            && error.code != RegistryErrorCode::Timeout
+            && let Some(change) = call.request.change()
+        {
+            audit(&self.auditor(&call), &change, Outcome::RefusedByHttp(error.code as u32));
+        }
         if let Err(Error { code: RegistryErrorCode::Forbidden, message }) = &result
             && lock(&self.refusal_lines).allow()
         {
@@ -264,7 +282,7 @@ impl RegistryService {
     ) -> Result<String, Error> {
         let mut permit: Option<MutexGuard<'_, WritePermit>> = None;
         loop {
-            let (step, seen) = self.decide(call).await?;
+            let Decision { step, seen, changes } = self.decide(call).await?;
             match step {
                 RegistryAction::Response(response) => return Ok(response),
                 RegistryAction::Ask(question) => {
@@ -278,7 +296,7 @@ impl RegistryService {
                         permit = Some(self.permit.lock().await);
                         continue;
                     };
-                    if self.write(permit, call, seen, write.records).await?
+                    if self.write(permit, call, seen, write.records, changes).await?
                         == AppendOutcome::Committed
                     {
                         if !write.unchecked_versions.is_empty() {
@@ -300,11 +318,8 @@ impl RegistryService {
         }
     }
 
-    /// The next step of a request, and the position of the state on which it was decided.
-    async fn decide(
-        self: &Arc<Self>,
-        call: &Arc<PendingRequest>,
-    ) -> Result<(RegistryAction, ReplayPosition), Error> {
+    /// Decides the next step of a request.
+    async fn decide(self: &Arc<Self>, call: &Arc<PendingRequest>) -> Result<Decision, Error> {
         let (threads, _share) = if call.request.is_by_id() {
             (&self.lookups, None)
         } else {
@@ -321,9 +336,15 @@ impl RegistryService {
             let step = service.node.with_user(&image, &call.user, |user| {
                 state.registry.handle(&call.request, user, &lock(&call.findings))
             })?;
-            Ok((step, state.position))
+            let changes = match &step {
+                RegistryAction::Write(write) => {
+                    state.registry.changes(&call.request, &write.records)
+                }
+                RegistryAction::Response(_) | RegistryAction::Ask(_) => Vec::new(),
+            };
+            Ok(Decision { step, seen: state.position, changes })
         };
-        threads.run(decide).await
+        threads.run(self.node.contained(decide)).await
     }
 
     /// Has a child process answer the question, or else waits for the user's share of them.
@@ -351,6 +372,7 @@ impl RegistryService {
         call: &PendingRequest,
         seen: ReplayPosition,
         records: Vec<RegistryRecord>,
+        changes: Vec<RegistryChange>,
     ) -> Result<AppendOutcome, Error> {
         if let Some(until) = permit.paused_until.take() {
             sleep_until(until).await;
@@ -358,17 +380,23 @@ impl RegistryService {
         let is_alone = self.node.image()?.brokers.len() == 1;
         let begun = Instant::now();
         let author = self.node.author(&call.user);
-        let appended =
-            self.with_topic(move |topic| topic.append(seen, &records, author.as_deref())).await?;
+        let auditor = self.auditor(call);
+        // The topic's thread writes the audit lines, because it goes on if the client has gone.
+        let append = move |topic: &mut SchemasTopic| {
+            let appended = topic.append(seen, &records, author.as_deref());
+            let outcome = match &appended {
+                Ok(AppendOutcome::Committed) => Outcome::Done,
+                Err(error) if error.code == RegistryErrorCode::Timeout => Outcome::Unknown,
+                // Nothing was stored. The request is decided again, or fails with a line.
+                Ok(_) | Err(_) => return appended,
+            };
+            for change in &changes {
+                audit(&auditor, change, outcome);
+            }
+            appended
+        };
+        let appended = self.with_topic(append).await?;
         if appended == AppendOutcome::Committed {
-            tracing::info!(
-                principal = ?call.user.subject.principal.to_string(),
-                host = %call.user.subject.host,
-                method = %call.method,
-                path = ?call.path,
-                offset = seen.end,
-                "a change was made in the schema registry"
-            );
             // This is for the next requests. The change is stored, even if reading it fails.
             let _ = self.catch_up().await;
             permit.writes += 1;
@@ -377,6 +405,11 @@ impl RegistryService {
             }
         }
         Ok(appended)
+    }
+
+    fn auditor(&self, call: &PendingRequest) -> Auditor {
+        let AclSubject { principal, host } = &call.user.subject;
+        self.node.status.audit_log.auditor(Actor::new(principal, *host, None, Entrance::Registry))
     }
 
     async fn catch_up(self: &Arc<Self>) -> Result<(), Error> {
@@ -391,4 +424,15 @@ impl RegistryService {
         let service = self.clone();
         self.storage.run(move || work(&mut lock(&service.topic))).await
     }
+}
+
+fn audit(auditor: &Auditor, change: &RegistryChange, outcome: Outcome) {
+    let RegistryChange { action, resource, old, new } = change;
+    auditor.record(Change {
+        action,
+        resource,
+        old,
+        new,
+        outcome: outcome.unchanged_if(old == new),
+    });
 }

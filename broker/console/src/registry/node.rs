@@ -13,6 +13,9 @@ use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_registry::{Error, RegistryErrorCode, RegistryRight, RegistryUser, topics_of};
 use ringlog_shard::ShardSender;
+use ringlog_shard::panics::contain;
+
+use crate::response::INTERNAL_ERROR;
 
 const NEEDS_LOGIN: &str = "This broker takes changes only from clients with a login or a \
                            certificate. To let everyone make them, start it with --registry open \
@@ -36,6 +39,21 @@ pub(super) struct NodeContext {
 }
 
 impl NodeContext {
+    /// Wraps `work` that changes no state, so that its panic fails only its own request.
+    pub fn contained<T, W: FnOnce() -> Result<T, Error>>(
+        self: &Arc<Self>,
+        work: W,
+    ) -> impl FnOnce() -> Result<T, Error> + use<T, W> {
+        let node = Arc::clone(self);
+        move || {
+            contain(work).unwrap_or_else(|panic| {
+                let now = (node.clocks.now)();
+                node.status.lock().internal_errors.add_request(now, "registry", &panic);
+                Err(Error::new(RegistryErrorCode::Store, INTERNAL_ERROR))
+            })
+        }
+    }
+
     /// The cluster's metadata. Until the broker serves, it may have outdated users and ACLs.
     ///
     /// # Errors

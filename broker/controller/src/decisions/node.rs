@@ -246,6 +246,13 @@ impl ControllerNode {
         Some(result)
     }
 
+    /// Discards the active controller, and gives up the leadership. The winner of the next
+    /// election, which may be this node, builds a new controller from the log.
+    pub fn resign(&mut self, now_ms: i64) {
+        self.active = None;
+        self.quorum.resign(now_ms);
+    }
+
     /// Whether the log is committed up to `last`, which this node wrote as the leader. Returns
     /// `None` if it has lost the leadership, so that the outcome is unknown.
     pub fn is_committed(&self, last: MetadataPosition) -> Option<bool> {

@@ -148,7 +148,7 @@ impl Quorum {
         }
     }
 
-    pub(super) fn resign(&mut self, now_ms: i64) {
+    pub(crate) fn resign(&mut self, now_ms: i64) {
         let RaftRole::Leader(leader) = &self.role else { return };
         let mut others: Vec<_> = self.voters().iter().filter(|it| !it.is(self.config.me)).collect();
         let progress = |voter| leader.progress(voter).map(|it| (it.end_offset, it.fetched_ms));

@@ -13,7 +13,7 @@ use ringlog_wire::api::txn_offset_commit::{
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::any::OffsetCommitter;
-use super::event::{GroupOutput, GroupResponse};
+use super::event::{CommittedOffsets, GroupOutput, GroupResponse, OffsetReset};
 use super::kind::Group;
 use super::records::{self, GroupRecord, OffsetCommitValue};
 use super::{GroupCoordinator, classic};
@@ -107,7 +107,7 @@ impl GroupCoordinator {
                 version,
             },
         };
-        let responses = self.commit_topics(&context, asked.collect(), topics, out);
+        let (responses, resets) = self.commit_topics(&context, asked.collect(), topics, out);
         let tell = |(name, topic_id, partitions): TopicResult| OffsetCommitResponseTopic {
             name,
             topic_id,
@@ -120,10 +120,8 @@ impl GroupCoordinator {
                 .collect(),
         };
         let topics = responses.into_iter().map(tell).collect();
-        out.respond(
-            to,
-            GroupResponse::CommitOffsets(OffsetCommitResponse { topics, ..Default::default() }),
-        );
+        let response = OffsetCommitResponse { topics, ..Default::default() };
+        out.respond(to, GroupResponse::CommitOffsets(CommittedOffsets { response, resets }));
     }
 
     pub(super) fn txn_commit(
@@ -165,7 +163,7 @@ impl GroupCoordinator {
             },
         };
         out.transactional = Some((request.producer_id, request.producer_epoch));
-        let responses = self.commit_topics(&context, asked.collect(), topics, out);
+        let (responses, _) = self.commit_topics(&context, asked.collect(), topics, out);
         if out.records.is_empty() {
             out.transactional = None;
         }
@@ -185,33 +183,34 @@ impl GroupCoordinator {
         out.respond(to, GroupResponse::TxnCommit(response));
     }
 
-    /// Commits the valid partitions and returns all results. As in Kafka, topics with an unknown
-    /// partition come first.
+    /// Commits the valid partitions. Returns all results, and the commits that were resets. As in
+    /// Kafka, topics with an unknown partition come first.
     fn commit_topics(
         &mut self,
         context: &CommitContext,
         mut asked: Vec<TopicCommit>,
         topics: &dyn TopicsView,
         out: &mut GroupOutput,
-    ) -> Vec<TopicResult> {
+    ) -> (Vec<TopicResult>, Vec<OffsetReset>) {
         let mut responses = Vec::new();
         if context.who.transactional && context.group_id.is_empty() {
             refuse(&mut responses, asked, ErrorCode::InvalidGroupId);
-            return responses;
+            return (responses, Vec::new());
         }
         asked.retain_mut(|topic| keep_known(topic, topics, &mut responses));
         if asked.is_empty() {
-            return responses;
+            return (responses, Vec::new());
         }
         if let Err(error) = self.check_committer(context) {
             refuse(&mut responses, asked, error);
-            return responses;
+            return (responses, Vec::new());
         }
         self.committed_by(context, out);
         let mut results = Vec::with_capacity(asked.len());
         let available = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut added = 0;
         let mut bytes = 0;
+        let mut resets = Vec::new();
         for mut topic in asked {
             let partitions = std::mem::take(&mut topic.partitions);
             let mut codes = Vec::with_capacity(partitions.len());
@@ -222,7 +221,11 @@ impl GroupCoordinator {
                     codes.push((at, ErrorCode::UnknownServerError));
                     continue;
                 }
+                let reset = self.as_reset(context, &topic.name, &partition);
                 let made = self.make_commit(context, &topic, partition, &mut added);
+                if made.is_ok() {
+                    resets.extend(reset);
+                }
                 codes.push((at, made.as_ref().err().copied().unwrap_or(ErrorCode::None)));
                 bytes += made.as_ref().map_or(0, records::bytes);
                 out.records.extend(made.ok());
@@ -232,6 +235,7 @@ impl GroupCoordinator {
         if bytes > available {
             // Fail as Kafka does when its log rejects the batch.
             out.records.clear();
+            resets.clear();
             let codes = results.iter_mut().flat_map(|(_, _, codes)| codes);
             for (_, code) in codes {
                 *code = ErrorCode::UnknownServerError;
@@ -240,7 +244,28 @@ impl GroupCoordinator {
         let made = std::mem::take(&mut out.records);
         self.decide(made, out);
         merge(&mut responses, results);
-        responses
+        (responses, resets)
+    }
+
+    /// Describes a commit that is a reset. A tool commits as a client that is no member. So does a
+    /// consumer that assigns its own partitions, but that one has a group that never had members,
+    /// and its offsets rise.
+    fn as_reset(
+        &self,
+        context: &CommitContext,
+        topic: &str,
+        asked: &PartitionCommit,
+    ) -> Option<OffsetReset> {
+        if context.who.generation >= 0 || context.who.transactional {
+            return None;
+        }
+        let (partition, new) = (asked.partition, asked.offset);
+        let old = self.offsets.get(context.group_id, topic, partition).map(|old| old.offset);
+        let group = self.groups.get(context.group_id);
+        let has_had_members = group.is_some_and(|group| !group.any().protocol_type().is_empty());
+        let goes_back = old.is_some_and(|old| new < old);
+        let is_reset = goes_back || has_had_members && old != Some(new);
+        is_reset.then(|| OffsetReset { topic: topic.into(), partition, old, new })
     }
 
     fn check_committer(&self, context: &CommitContext) -> Result<(), ErrorCode> {

@@ -242,7 +242,7 @@ pub enum GroupResponse {
     /// The result for one group of a StreamsGroupDescribe.
     StreamsDescribe(streams_group_describe::DescribedGroup),
     /// The response to OffsetCommit.
-    CommitOffsets(OffsetCommitResponse),
+    CommitOffsets(CommittedOffsets),
     /// The response to TxnOffsetCommit.
     TxnCommit(TxnOffsetCommitResponse),
     /// The result for one group of an OffsetFetch.
@@ -344,4 +344,26 @@ impl GroupOutput {
     pub(crate) fn respond(&mut self, to: RequestTicket, response: GroupResponse) {
         self.commands.push(GroupCommand::Respond { to, response });
     }
+}
+
+/// The result of [`CommitOffsets`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct CommittedOffsets {
+    /// The response for the client.
+    pub response: OffsetCommitResponse,
+    /// The commits that were no progress of a consumer, for the audit lines.
+    pub resets: Vec<OffsetReset>,
+}
+
+/// An offset that was set from outside its group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffsetReset {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The committed offset before, if there was one.
+    pub old: Option<i64>,
+    /// The committed offset now.
+    pub new: i64,
 }

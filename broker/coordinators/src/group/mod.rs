@@ -61,10 +61,10 @@ pub use backup::OffsetsCursor;
 use classic::{ClassicContext, ClassicGroup, JoiningMember};
 pub use config::GroupConfig;
 pub use event::{
-    ClassicHeartbeat, CommitOffsets, ConsumerDescribe, ConsumerHeartbeat, DeleteGroup,
-    DeleteOffsets, DeletedTopic, DescribeGroup, FetchCommittedOffsets, GroupCommand, GroupEvent,
-    GroupFilters, GroupOutput, GroupResponse, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
-    TxnCommit,
+    ClassicHeartbeat, CommitOffsets, CommittedOffsets, ConsumerDescribe, ConsumerHeartbeat,
+    DeleteGroup, DeleteOffsets, DeletedTopic, DescribeGroup, FetchCommittedOffsets, GroupCommand,
+    GroupEvent, GroupFilters, GroupOutput, GroupResponse, JoinGroup, LeaveGroup, ListGroups,
+    OffsetReset, SyncGroup, TxnCommit,
 };
 use kind::Group;
 use membership::ModernGroup;

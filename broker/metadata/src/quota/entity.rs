@@ -82,8 +82,19 @@ impl QuotaType {
 
 /// The clients for which a quota is set, as pairs of entity type and name that are sorted by type.
 /// The name `None` stands for the default of its type.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaEntity(Vec<(String, Option<String>)>);
+
+/// As in `client-id=<default>,user=alice`.
+impl std::fmt::Display for QuotaEntity {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for (index, (kind, name)) in self.parts().enumerate() {
+            let separator = if index == 0 { "" } else { "," };
+            write!(out, "{separator}{kind}={}", name.unwrap_or("<default>"))?;
+        }
+        Ok(())
+    }
+}
 
 impl QuotaEntity {
     /// The entity with these pairs of type and name, in any order. It may be invalid.

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ringlog_api as api;
+use ringlog_api::dispatch::RequestWork;
 use ringlog_api::fetch::FetchQuotaGrant;
 use ringlog_api::forward::AutoTopicCreation;
 use ringlog_api::outcome::{AfterForward, EnvelopedRequest, ForwardFailure};
-use ringlog_api::right::AuthorizedPart;
-use ringlog_api::table::{ApiHandler, ApiSpec, ListenerKind};
-use ringlog_api::{HandlerOutcome, Request, ResponseTarget, right, table};
+use ringlog_api::table::{ApiSpec, ListenerKind};
+use ringlog_api::{HandlerOutcome, Request, ResponseTarget, table};
 use ringlog_cluster::membership::handle::{ForwardedRequest, MembershipMessage};
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::StateResult;
@@ -171,39 +171,22 @@ impl Components {
             self.long_requests.begin(cx, list, request);
             return Ok(0);
         }
-        let if_fitting = |outcome| match &outcome {
-            HandlerOutcome::Respond(response) | HandlerOutcome::RespondAndCreate(response, _)
-                if response.bytes.len() > response_max =>
-            {
-                Err(ResponsePostponed)
-            }
-            _ => Ok(outcome),
-        };
         let to = request.response_target();
         let mut decompressed = 0;
-        let admitted =
-            spec.right.admit(&cx.metadata.policy().guard(request), &cx.metadata.image, request);
-        match (admitted, spec.handler()) {
-            (Err(refusal), _) => self.carry_out(cx, to, refusal),
-            (Ok(Some(AuthorizedPart { body, complete })), ApiHandler::Function(handler)) => {
-                let outcome = handler.run(cx.metadata, &Request { body: &body, ..*request });
-                self.carry_out(cx, to, if_fitting(right::completed(outcome, complete))?);
+        match cx.run_handler(to, |metadata| api::dispatch::prepare(metadata, spec, request)) {
+            None => {}
+            Some(RequestWork::Produce(view)) => {
+                decompressed = self.produces.begin(cx, request, &view, pooled);
             }
-            (Ok(_), ApiHandler::Produce) => match api::produce::parse(request) {
-                Ok(view) => decompressed = self.produces.begin(cx, request, &view, pooled),
-                Err(outcome) => self.carry_out(cx, to, outcome),
-            },
-            (Ok(_), ApiHandler::Fetch) => match api::fetch::parse(request) {
-                Ok(view) => self.fetches.begin(cx, request, &view, grant),
-                Err(outcome) => self.carry_out(cx, to, outcome),
-            },
-            (Ok(_), ApiHandler::Share) => match api::share_fetch::parse(cx.metadata, request) {
-                Ok(parsed) => self.shares.begin(cx, request, parsed, grant),
-                Err(outcome) => self.carry_out(cx, to, outcome),
-            },
-            (Ok(_), ApiHandler::Link) => self.replication.links.report(cx, request),
-            (Ok(None), ApiHandler::Function(handler)) => {
-                self.carry_out(cx, to, if_fitting(handler.run(cx.metadata, request))?)
+            Some(RequestWork::Fetch(view)) => self.fetches.begin(cx, request, &view, grant),
+            Some(RequestWork::Share(parsed)) => self.shares.begin(cx, request, parsed, grant),
+            Some(RequestWork::Link) => self.replication.links.report(cx, request),
+            Some(RequestWork::Refused(outcome)) => self.carry_out(cx, to, outcome),
+            Some(RequestWork::Handled(outcome)) => {
+                if outcome.own_response_bytes() > response_max {
+                    return Err(ResponsePostponed);
+                }
+                self.carry_out(cx, to, outcome);
             }
         }
         self.deliver_events(cx);
@@ -501,7 +484,10 @@ impl Components {
                     let whom = format_args!("a client's {} request", to.api.name);
                     cx.refused(ExhaustedResource::ControllerQueue, ResponsibleParty::Client, &whom);
                 }
-                self.carry_out(cx, to, after(cx.metadata, envelope, result));
+                let outcome = cx.run_handler(to, |metadata| after(metadata, envelope, result));
+                if let Some(outcome) = outcome {
+                    self.carry_out(cx, to, outcome);
+                }
             }
             Some(ForwardOrigin::AutoCreation { names, .. }) => {
                 if result == Err(ForwardFailure::Backlog) {

@@ -35,6 +35,7 @@ use ringlog_partition::tier::bucket::{BucketRequest, BucketResult};
 use ringlog_partition::tier::read_cache::{CacheLimits, RemoteReadCache};
 use ringlog_partition::topics::{PartitionLocation, Topics};
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
+use ringlog_shard::panics::contain;
 use ringlog_shard::{ConnId, JobQueue};
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -109,6 +110,7 @@ impl ContextState {
                 holds: Arc::new(RetentionHolds::before_check()),
                 stopping: false,
                 audit: Default::default(),
+                audit_log: Arc::clone(&shared.status.audit_log),
             },
             logs: OpenLogs::new(shared.dirs.open.len()),
             disk: DiskState::new(&shared.dirs.open),
@@ -198,7 +200,28 @@ impl<'a> Context<'a> {
 
     /// Answers a client's request with the response that it builds from `responses`.
     pub fn build_and_respond<A>(&mut self, client: Responder<A>, responses: A) {
-        self.respond(client.to, (client.respond)(self.metadata, responses));
+        let Responder { to, respond } = client;
+        if let Some(response) = self.run_handler(to, |metadata| respond(metadata, responses)) {
+            self.respond(to, response);
+        }
+    }
+
+    /// Runs code of [`ringlog_api`] for the request `to`. Such code only reads the shard's state,
+    /// so its panic costs only the request's connection. The result is then `None`.
+    pub fn run_handler<T>(
+        &mut self,
+        to: ResponseTarget,
+        handler: impl FnOnce(&MetadataCache) -> T,
+    ) -> Option<T> {
+        match contain(|| handler(self.metadata)) {
+            Ok(result) => Some(result),
+            Err(panic) => {
+                let now = self.reactor.now();
+                self.shared.status.lock().internal_errors.add_request(now, to.api.name, &panic);
+                self.close(to.conn, format!("its {} request has met a defect", to.api.name));
+                None
+            }
+        }
     }
 
     /// Closes the connection of a client that broke the protocol or a limit, and logs why.

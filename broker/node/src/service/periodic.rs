@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use ringlog_cluster::membership::handle::ClusterNotice;
+use ringlog_ids::ShardId;
 
 use crate::clients::ClientConnections;
 use crate::components::Components;
@@ -93,6 +94,11 @@ const WORK: &[PeriodicWork] = &[
     each_tick(|_, shard| shard.components.publisher.change_log.tick()),
     each_tick(|cx, _| cx.log_limiter.report()),
     each_tick(|cx, _| cx.metadata.audit.tick()),
+    each_tick(|cx, _| {
+        if cx.metadata.shard == ShardId::FIRST {
+            cx.shared.status.tick_audit_log();
+        }
+    }),
     // The end of a turn begins with one step of each long task.
     each_turn(|cx, shard| shard.clients.end_failed_logins(cx))
         .due(|_, shard| shard.clients.login_deadline()),

@@ -232,7 +232,7 @@ impl LocalSharePartition {
     /// Discards the state machine, and fails the requests that wait for it.
     fn panicked(&mut self, cx: &mut Context<'_>, panic: &CaughtPanic) {
         let now_ms = cx.reactor.steady_ms();
-        cx.counters.internal_errors.add(now_ms);
+        cx.shared.status.lock().internal_errors.add(cx.reactor.now());
         let topic = cx.metadata.topics.with_id(self.name.topic).map_or("", |it| &it.name.name);
         let group: String = self.name.group.chars().take(200).collect();
         let why = &panic.message;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_client::Admin;
+use ringlog_metadata::access::Principal;
 use ringlog_metadata::quota::QuotaEntity;
 use ringlog_tools::acl::Acl;
 use ringlog_tools::{quota, user};
@@ -32,32 +33,33 @@ pub(super) fn save_user(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationR
         return Err(ConsoleError::invalid("The password must not be empty."));
     }
     let password = Secret::from(password);
-    admin.with_any(|client| {
+    let saved = admin.with_any(|client| {
         if is_new {
             user::add(client, &name, || Ok(password.clone()))
         } else {
             user::set_password(client, &name, &password)
         }
-    })?;
-    call.done(if is_new { "add a user" } else { "change a password" }, &name, ())
+    });
+    let action = if is_new { "add-user" } else { "change-password" };
+    call.audited(action, &Principal::user(&name), saved)
 }
 
 pub(super) fn delete_user(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let NameParameter { name } = parse(call.body)?;
-    admin.with_any(|client| user::delete(client, &name))?;
-    call.done("delete a user", &name, ())
+    let deleted = admin.with_any(|client| user::delete(client, &name));
+    call.audited("delete-user", &Principal::user(&name), deleted)
 }
 
 pub(super) fn add_acl(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let acl: Acl = parse(call.body)?;
-    admin.with_any(|client| acl.add(client))?;
-    call.done("add an ACL", &format!("{acl:?}"), ())
+    let result = admin.with_any(|client| acl.add(client));
+    call.audited("add-acl", &format_args!("{}:{}", acl.resource, acl.name), result)
 }
 
 pub(super) fn delete_acl(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let acl: Acl = parse(call.body)?;
-    admin.with_any(|client| acl.delete(client))?;
-    call.done("delete an ACL", &format!("{acl:?}"), ())
+    let result = admin.with_any(|client| acl.delete(client));
+    call.audited("delete-acl", &format_args!("{}:{}", acl.resource, acl.name), result)
 }
 
 /// An entity is an object with a name for each of its types. Null stands for the type's default.
@@ -81,6 +83,7 @@ pub(super) fn change_quota(admin: &mut Admin, call: &ConsoleCall<'_>) -> Operati
         QuotaEntity::new(entity.iter().map(|(kind, name)| (kind.as_str(), name.as_deref())));
     let change = OpData { key: name, value: value.unwrap_or_default(), remove: value.is_none() };
     let mut words = String::new();
-    admin.with_any(|client| quota::alter(client, &entity, vec![change.clone()], &mut words))?;
-    call.done("change a quota", words.trim_end(), ())
+    let altered =
+        admin.with_any(|client| quota::alter(client, &entity, vec![change.clone()], &mut words));
+    call.audited("change-quota", &format_args!("Quota:{entity}"), altered)
 }

@@ -372,7 +372,7 @@ impl Bench {
 
     /// Commits offsets and returns the error code of each partition.
     pub fn commit(&mut self, version: i16, request: OffsetCommitRequest) -> Vec<(i32, ErrorCode)> {
-        let response = ask!(self, CommitOffsets { version, request });
+        let response = ask!(self, CommitOffsets { version, request }).response;
         let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
         partitions.map(|told| (told.partition_index, told.error_code)).collect()
     }

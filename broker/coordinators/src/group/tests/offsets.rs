@@ -267,3 +267,24 @@ fn offsets_of_topics_that_nobody_reads_are_deleted_one_by_one() {
     bench.joined(ticket);
     assert_eq!(delete_offset(&mut bench, "a", 0).error_code, NonEmptyGroup);
 }
+
+#[test]
+fn a_commit_from_outside_is_a_reset_unless_a_lone_consumer_moves_on() {
+    fn resets(bench: &mut Bench, request: OffsetCommitRequest) -> Vec<(Option<i64>, i64)> {
+        let committed = ask!(bench, CommitOffsets { version: 8, request });
+        committed.resets.iter().map(|reset| (reset.old, reset.new)).collect()
+    }
+    let from_outside = |offset| commits("a", &[(0, offset)]);
+    let mut alone = Bench::new();
+    assert_eq!(resets(&mut alone, from_outside(5)), []);
+    assert_eq!(resets(&mut alone, from_outside(9)), []);
+    assert_eq!(resets(&mut alone, from_outside(2)), [(Some(9), 2)]);
+
+    let mut group = Bench::new();
+    let member = group.stable(1)[0].member_id.clone();
+    assert_eq!(resets(&mut group, commit_of(&member, 1, "a", 0)), []);
+    assert_eq!(resets(&mut group, from_outside(0)), [], "a group with members refuses it");
+    group.pass(i64::from(SESSION));
+    assert_eq!(resets(&mut group, from_outside(7)), []);
+    assert_eq!(resets(&mut group, from_outside(100)), [(Some(7), 100)]);
+}

@@ -228,7 +228,8 @@ impl World {
                     self.model.alive(&self.log[..end], group, generation)?;
                 }
             }
-            (Wait::Commit(place, offset, false), GroupResponse::CommitOffsets(told)) => {
+            (Wait::Commit(place, offset, false), GroupResponse::CommitOffsets(committed)) => {
+                let told = committed.response;
                 if told.topics[0].partitions[0].error_code.is_none() {
                     self.figures.commits += 1;
                     self.model.acked(end, &place, offset);

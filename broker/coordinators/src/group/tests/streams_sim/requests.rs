@@ -138,7 +138,8 @@ impl Sim {
             RequestTicket(0),
             CommitOffsets { version: 9, request },
         )) {
-            Some(GroupResponse::CommitOffsets(response)) => {
+            Some(GroupResponse::CommitOffsets(committed)) => {
+                let response = committed.response;
                 response.topics[0].partitions[0].error_code
             }
             other => panic!("a commit is answered at once, not {other:?}"),
