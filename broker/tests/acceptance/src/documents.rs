@@ -46,7 +46,7 @@ const BLOCK_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// One thing that a page tells its reader to do.
 #[derive(Debug, PartialEq)]
-enum DocumentStep {
+pub enum DocumentStep {
     /// Commands, and the lines that they must print.
     Run(String, Vec<String>),
     Interrupt,
@@ -58,7 +58,7 @@ fn is_server(commands: &str) -> bool {
     SERVERS.contains(&command) || command.starts_with("ringlog local ")
 }
 
-fn steps_of(page: &str) -> Vec<DocumentStep> {
+pub fn steps_of(page: &str) -> Vec<DocumentStep> {
     let mut steps = Vec::new();
     for (index, part) in page.split("```").enumerate() {
         let (language, body) = part.split_once('\n').unwrap_or_default();
@@ -93,29 +93,36 @@ fn first_missing<'a>(output: &str, expected: &'a [String]) -> Option<&'a String>
 }
 
 /// A shell with a process group of its own, whose output goes to a file.
-struct Terminal {
+pub struct Terminal {
     shell: Child,
     output: PathBuf,
 }
 
 impl Terminal {
     fn open(folder: &Path, name: &str) -> Result<Terminal, Failure> {
-        let output = folder.join(name);
-        let file = File::create(&output)?;
-        let bin = folder.join("bin");
-        let path = std::env::var("PATH")?;
         // The getting-started page says to repeat its `export` in each terminal.
-        let release = folder.join("clone/target/release");
+        let programs = [folder.join("bin"), folder.join("clone/target/release")];
+        Terminal::open_in(&folder.join("clone"), &programs, folder.join(name))
+    }
+
+    /// Opens a shell in `directory`. The folders of `programs` come first on its `PATH`.
+    pub fn open_in(
+        directory: &Path,
+        programs: &[PathBuf],
+        output: PathBuf,
+    ) -> Result<Terminal, Failure> {
+        let file = File::create(&output)?;
+        let programs = Vec::from_iter(programs.iter().map(|folder| folder.display().to_string()));
         let mut command = Command::new("bash");
-        command.args(["-e", "-o", "pipefail"]).current_dir(folder.join("clone")).process_group(0);
-        command.env("PATH", format!("{}:{}:{path}", bin.display(), release.display()));
+        command.args(["-e", "-o", "pipefail"]).current_dir(directory).process_group(0);
+        command.env("PATH", format!("{}:{}", programs.join(":"), std::env::var("PATH")?));
         command.stdin(Stdio::piped()).stdout(file.try_clone()?).stderr(file);
         Ok(Terminal { shell: command.spawn()?, output })
     }
 
     /// Types `commands`, and waits until they have ended, or for a server, until it has printed the
     /// `expected` lines.
-    fn run(&mut self, commands: &str, expected: &[String]) -> Result<(), Failure> {
+    pub fn run(&mut self, commands: &str, expected: &[String]) -> Result<(), Failure> {
         let began = Instant::now();
         let from = fs::metadata(&self.output)?.len() as usize;
         let is_server = is_server(commands);

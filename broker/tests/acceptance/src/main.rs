@@ -51,6 +51,7 @@ mod loadgen;
 mod oracle;
 mod power_cuts;
 mod prober;
+mod production;
 mod promises;
 mod queues;
 mod raw;
@@ -118,6 +119,8 @@ enum Suite {
     Equality(equality::Arguments),
     /// Run the commands of the README and of the getting-started page, and check their output
     Documents,
+    /// Follow the guide to production, with each machine in namespaces of its own (needs root)
+    Production,
     /// Run the broker's tests of Kafka's answers against Apache Kafka itself
     Oracle,
     /// Check that Ringlog's commands give the same facts as Kafka's tools, on both brokers
@@ -158,6 +161,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::Compaction(arguments) => compaction::run(&workspace, &arguments),
         Suite::Commands => commands::run(&workspace),
         Suite::Documents => documents::run(&workspace),
+        Suite::Production => production::run(&workspace),
         Suite::Oracle => oracle::run(&workspace),
         Suite::Loadgen(arguments) => loadgen::run(&workspace, &arguments),
         Suite::LargeMachine(arguments) => large_machine::run(&workspace, &arguments),
