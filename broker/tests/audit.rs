@@ -1,6 +1,9 @@
 //! The audit lines of real processes. `broker/docs/operating/audit.md` says what they promise.
 
 use ringlog_client::requests;
+use ringlog_wire::api::alter_configs::{
+    self, AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse,
+};
 use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 use ringlog_wire::api::delete_topics::{self, DeleteTopicsResponse};
 use ringlog_wire::api::metadata::{self, MetadataResponse};
@@ -129,6 +132,28 @@ fn access_quotas_and_offsets_have_their_lines() {
 }
 
 #[test]
+fn another_spelling_or_a_repeated_entry_hides_no_change() {
+    let (node, _) = start(OPEN_WITH_ACLS);
+    let client = &mut node.client();
+    alter(client, BROKER, "1", &["log.retention.ms=-1"]);
+    let resource = AlterConfigsResource {
+        resource_type: BROKER,
+        resource_name: "+01".into(),
+        configs: Vec::new(),
+    };
+    let wipe = AlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let _: AlterConfigsResponse = client.call(&alter_configs::API, 2, &wipe);
+    one_line(&node, "change-setting|Broker:1|log.retention.ms=-1||done");
+
+    let topic = client.create("t", 1);
+    client.append(&topic, 0, batch(&[b"a", b"b"]));
+    let trim = requests::delete_records("t", [(0, 1), (0, 99)], 60_000);
+    let _: DeleteRecordsResponse = client.call(&delete_records::API, 2, &trim);
+    one_line(&node, "delete-records|Topic:t||partition=0 start-offset=1|done");
+    one_line(&node, "delete-records|Topic:t||partition=0 start-offset=99|OFFSET_OUT_OF_RANGE");
+}
+
+#[test]
 fn the_console_and_the_registry_have_their_lines() {
     let (node, _) = start("--shards 1 --memory 128M");
     let mut console = Rest::with_headers(node.http(), "Host: localhost\r\nX-Ringlog-Console: user");
@@ -224,5 +249,33 @@ fn in_a_cluster_only_the_node_that_was_asked_has_the_line() {
         let has_line =
             |id| audit_lines(&cluster.log(id)).iter().filter(|line| line.contains(&name)).count();
         assert_eq!([1, 2, 3].map(has_line), [1, 2, 3].map(|id| usize::from(id == asked)));
+    }
+}
+
+/// The broker repeats a request whose controller has died, and the next one finds it done.
+#[test]
+#[ignore = "takes seconds"]
+fn no_deletion_is_called_refused_after_a_failover() {
+    let mut cluster = Cluster::of_three();
+    let status: Value = serde_json::from_str(&cluster.tool("status --json").1).unwrap();
+    let active = status["quorum"]["leader"].as_u64().expect("a leader") as u16;
+    let asked = active % 3 + 1;
+    let client = &mut cluster.client(asked);
+    let names = Vec::from_iter((0..40).map(|number| format!("t{number}")));
+    for name in &names {
+        client.create(name, 1);
+    }
+    let log_path = cluster.data(asked).with_extension("log");
+    let log = || std::fs::read_to_string(&log_path).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| names.iter().for_each(|name| delete_topic(client, name)));
+        wait_until("the first deletion", || log().contains("action=delete-topic"));
+        cluster.kill(active);
+    });
+    let mut lines = audit_lines(&log());
+    lines.retain(|line| line.starts_with("delete-topic"));
+    assert_eq!(lines.len(), names.len());
+    for line in lines {
+        assert!(line.contains("outcome=done") || line.contains("outcome=unknown"), "{line}");
     }
 }

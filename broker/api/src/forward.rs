@@ -56,7 +56,7 @@ pub(crate) fn handle_decoded(
     let wait =
         timeout_ms.map_or(WAIT_MAX, |ms| Duration::from_millis(ms).clamp(WAIT_MIN, WAIT_MAX));
     let after = move |_: &MetadataCache,
-                      envelope: &EnvelopeRequest,
+                      sent: &EnvelopedRequest,
                       result: Result<Vec<u8>, ForwardFailure>| {
         match result.map_err(explain) {
             Ok(response) => {
@@ -69,7 +69,7 @@ pub(crate) fn handle_decoded(
                 HandlerOutcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
             }
             Err(MetadataError { code, message }) => {
-                let parsed = RequestHeader::parse(to.api, &envelope.request_data);
+                let parsed = RequestHeader::parse(to.api, &sent.envelope.request_data);
                 let (_, body) = parsed.expect("this broker has encoded the header");
                 let decoded = ForwardableRequest::decode(to.api, to.version, body);
                 let refuse = decoded.expect("it was decoded before").refuse;
@@ -94,7 +94,7 @@ pub fn call<R: Message>(
     let mut wrapped = wrap(&Request { api, version, body: &bytes, ..*request });
     wrapped.bytes += request.body.len();
     let after = move |metadata: &MetadataCache,
-                      _: &EnvelopeRequest,
+                      _: &EnvelopedRequest,
                       result: Result<Vec<u8>, ForwardFailure>| {
         HandlerOutcome::Respond(then(metadata, decoded(api, version, result)))
     };
@@ -197,6 +197,7 @@ pub fn for_broker(topic: CreatableTopic) -> EnvelopedRequest {
         creates: None,
         check: None,
         bytes: 0,
+        times_sent: 0,
     }
 }
 
@@ -264,6 +265,7 @@ fn wrap_parts(
         check: None,
         own: None,
         bytes,
+        times_sent: 0,
     }
 }
 

@@ -14,6 +14,7 @@ use ringlog_wire::api::offset_commit::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use ringlog_wire::error::ErrorCode;
+use ringlog_wire::names::shown;
 
 use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::with_code;
@@ -46,18 +47,42 @@ pub fn handle(
         let mut response = match outcome {
             Ok(CommittedOffsets { response, resets }) => {
                 if let Some((auditor, group_id)) = audit {
-                    audit_resets(&auditor, &group_id, &resets);
+                    audit_resets(&auditor, &group_id, &resets, Outcome::Done);
                 }
                 response
             }
-            Err(code) => refused(with_code(unheard, code)),
+            Err(code) => {
+                // The coordinator has timed out, so it cannot say whether these were resets.
+                if let (Some((auditor, group_id)), ErrorCode::CoordinatorNotAvailable) =
+                    (audit, code)
+                {
+                    audit_resets(&auditor, &group_id, &possible_resets(&unheard), Outcome::Unknown);
+                }
+                refused(with_code(unheard, code))
+            }
         };
         response.topics.extend(refused(forbidden).topics);
         response
     })
 }
 
-fn audit_resets(auditor: &Auditor, group_id: &str, resets: &[OffsetReset]) {
+fn possible_resets(topics: &[OffsetCommitRequestTopic]) -> Vec<OffsetReset> {
+    let mut resets = Vec::new();
+    for topic in topics {
+        // From version 10 on, a request has only the topic's id.
+        let name =
+            if topic.name.is_empty() { topic.topic_id.to_string() } else { topic.name.clone() };
+        resets.extend(topic.partitions.iter().map(|commit| OffsetReset {
+            topic: shown(&name).into(),
+            partition: commit.partition_index,
+            old: None,
+            new: commit.committed_offset,
+        }));
+    }
+    resets
+}
+
+fn audit_resets(auditor: &Auditor, group_id: &str, resets: &[OffsetReset], outcome: Outcome) {
     for OffsetReset { topic, partition, old, new } in resets {
         let text = |offset: &i64| format!("topic={topic} partition={partition} offset={offset}");
         auditor.record(Change {
@@ -65,7 +90,7 @@ fn audit_resets(auditor: &Auditor, group_id: &str, resets: &[OffsetReset]) {
             resource: &Resource::group(group_id),
             old: &old.as_ref().map(text).unwrap_or_default(),
             new: &text(new),
-            outcome: Outcome::Done,
+            outcome,
         });
     }
 }

@@ -123,6 +123,8 @@ pub struct EnvelopedRequest {
     pub check: Option<Check>,
     /// The approximate bytes of memory that the request holds while it waits.
     pub bytes: usize,
+    /// How often it was sent to a controller. Each of them may have acted on it.
+    pub times_sent: u32,
 }
 
 /// Why a forwarded request has no response from the controller.
@@ -142,10 +144,14 @@ pub enum ForwardFailure {
     Refused(ErrorCode),
 }
 
-/// Decides what a client gets, from the envelope that was forwarded and the controller's response
+/// Decides what a client gets, from the request that was forwarded and the controller's response
 /// with its header.
 pub type AfterForward = Box<
-    dyn FnOnce(&MetadataCache, &EnvelopeRequest, Result<Vec<u8>, ForwardFailure>) -> HandlerOutcome,
+    dyn FnOnce(
+        &MetadataCache,
+        &EnvelopedRequest,
+        Result<Vec<u8>, ForwardFailure>,
+    ) -> HandlerOutcome,
 >;
 
 /// Why a request is not run, and ends its connection. `api` is the name of the request's API.

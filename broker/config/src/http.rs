@@ -96,14 +96,14 @@ impl RegistryListeners {
         listen: HttpListen,
         listeners: &[Listener],
         inter_broker: &str,
-        access: RegistryAccess,
+        flag: Option<RegistryFlag>,
     ) -> RegistryListeners {
         let is_secured = |listener: &Listener| listener.protocol != SecurityProtocol::Plaintext;
         let has_security = listeners.iter().any(is_secured);
         let http_ip = listen.address.ip().to_canonical();
         let is_encrypted = listen.has_tls || http_ip.is_loopback();
         // An operator who opens the registry of an open broker has chosen its addresses too.
-        let is_opened = access == RegistryAccess::Open && !has_security;
+        let is_opened = flag == Some(RegistryFlag::Open) && !has_security;
         let reachable_from = |ip: IpAddr| {
             let mut found = Vec::new();
             for (id, listener) in (0..).map(ListenerId).zip(listeners) {
@@ -220,7 +220,7 @@ pub(crate) fn resolve(
         (RegistryFlag::Off, _) => RegistryAccess::Off,
     };
     let registry_listeners = listen
-        .map(|listen| RegistryListeners::new(listen, listeners, inter_broker, registry))
+        .map(|listen| RegistryListeners::new(listen, listeners, inter_broker, flags.registry))
         .unwrap_or_default();
     let is_wanted = matches!(flags.registry, Some(RegistryFlag::Open | RegistryFlag::Login));
     if is_wanted

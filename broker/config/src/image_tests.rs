@@ -142,6 +142,8 @@ fn a_doubt_about_a_file_stops_the_start_until_the_operator_names_one() {
     assert_refused(Start::Default, &[(APACHE, FOREVER), (BITNAMI, "")], "", "differs from");
     assert_refused(Start::Named("own"), &[(APACHE, FOREVER), ("own", "")], "", "differs from");
     assert_refused(Start::Default, &[("etc/kafka/docker/configure", "")], "", "cannot run it");
+    let utf16 = String::from_iter(FOREVER.chars().flat_map(|letter| [letter, '\0']));
+    assert_refused(Start::Default, &[(APACHE, &utf16)], "", "Save it as UTF-8");
     // Docker makes a directory if the file that it should mount is missing.
     assert_refused(Start::Default, &[(&format!("{APACHE}/x"), "")], "", "cannot be read");
 }

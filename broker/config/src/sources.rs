@@ -156,6 +156,11 @@ impl ConfigInputs {
 
     pub(crate) fn add_properties(&mut self, path: &str, bytes: &[u8], level: SourcePriority) {
         self.properties_file = Some(PropertiesFile { path: path.into(), bytes: bytes.into() });
+        // Each name in such a file would be unknown, which is only a warning.
+        if bytes.contains(&0) {
+            let why = "the file has zero bytes, as text in UTF-16 does. Save it as UTF-8";
+            return self.report.problem(path, why);
+        }
         for (line, pair) in properties::parse(bytes) {
             let location = format!("{path}:{line}");
             let Some((name, value)) = self.report.check(&location, pair) else { continue };

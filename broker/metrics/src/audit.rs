@@ -95,9 +95,10 @@ impl Actor {
 /// What has become of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The change was made.
+    /// The request has succeeded.
     Done,
-    /// The request has succeeded, but the new value is the old one.
+    /// The request has succeeded, and whoever has decided it says that nothing has changed. An
+    /// old value from before the decision proves nothing, because other requests run meanwhile.
     Unchanged,
     /// Nothing was changed, because of this error.
     Refused(ErrorCode),
@@ -112,7 +113,12 @@ impl Outcome {
     pub fn of(code: ErrorCode) -> Outcome {
         match code {
             ErrorCode::None => Outcome::Done,
-            ErrorCode::RequestTimedOut => Outcome::Unknown,
+            // These can also come after a change was appended, and then another node may commit it.
+            ErrorCode::RequestTimedOut
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::NotCoordinator
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::UnknownServerError => Outcome::Unknown,
             code => Outcome::Refused(code),
         }
     }

@@ -69,7 +69,7 @@ fn unnamed(code: i8) -> &'static str {
 pub(super) fn create_acls(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
     let request: CreateAclsRequest = exchange.request()?;
     let results = exchange.response::<CreateAclsResponse>().unwrap_or_default().results;
-    let outcomes = Outcomes::new(results.iter().map(|result| result.error_code).enumerate());
+    let mut outcomes = Outcomes::new(results.iter().map(|result| result.error_code).enumerate());
     for (index, creation) in request.creations.into_iter().enumerate() {
         let acl = Acl {
             id: Uuid::ZERO,
@@ -81,12 +81,12 @@ pub(super) fn create_acls(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
             operation: creation.operation,
             permission_type: creation.permission_type,
         };
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: "add-acl",
             resource: &AclResource(&acl),
             old: &"",
             new: &AclRule(&acl),
-            outcome: outcomes.of(&index).unchanged_if(exchange.before.acls.has_equal(&acl)),
+            outcome: outcomes.next(&index),
         });
     }
     Ok(())
@@ -97,7 +97,7 @@ pub(super) fn delete_acls(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
     let response = exchange.response::<DeleteAclsResponse>().unwrap_or_default();
     let mut results = response.filter_results.into_iter();
     let record = |acl: Acl, outcome| {
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: "delete-acl",
             resource: &AclResource(&acl),
             old: &AclRule(&acl),
@@ -157,29 +157,29 @@ fn credential(mechanism: i8, iterations: i32) -> String {
 pub(super) fn change_users(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
     let request: AlterUserScramCredentialsRequest = exchange.request()?;
     let response = exchange.response::<AlterUserScramCredentialsResponse>().unwrap_or_default();
-    let outcomes =
+    let mut outcomes =
         Outcomes::new(response.results.iter().map(|result| (&result.user, result.error_code)));
     let old_credential = |name: &str, mechanism| {
         let old = exchange.before.security.scram_credential(name, mechanism)?;
         Some(credential(mechanism, old.iterations))
     };
     for deletion in &request.deletions {
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: "delete-user",
             resource: &format_args!("User:{}", deletion.name),
             old: &old_credential(&deletion.name, deletion.mechanism).unwrap_or_default(),
             new: &"",
-            outcome: outcomes.of(&&deletion.name),
+            outcome: outcomes.next(&&deletion.name),
         });
     }
     for upsertion in &request.upsertions {
         let old = old_credential(&upsertion.name, upsertion.mechanism);
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: if old.is_some() { "change-password" } else { "add-user" },
             resource: &format_args!("User:{}", upsertion.name),
             old: &old.unwrap_or_default(),
             new: &credential(upsertion.mechanism, upsertion.iterations),
-            outcome: outcomes.of(&&upsertion.name),
+            outcome: outcomes.next(&&upsertion.name),
         });
     }
     Ok(())
@@ -193,7 +193,7 @@ fn record_token(
     new: &dyn Display,
     outcome: Outcome,
 ) {
-    exchange.auditor.record(Change {
+    exchange.record(Change {
         action,
         resource: &format_args!("DelegationToken:{token_id}"),
         old: &"",

@@ -23,7 +23,7 @@ pub(super) fn change_features(exchange: &Exchange<'_>) -> Result<(), DecodeError
     for update in &request.feature_updates {
         let (name, new) = (&update.feature, update.max_version_level);
         let old = exchange.before.feature_level(name);
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: "change-feature",
             resource: &Resource::CLUSTER,
             old: &format_args!("{name}={old}"),
@@ -36,7 +36,7 @@ pub(super) fn change_features(exchange: &Exchange<'_>) -> Result<(), DecodeError
 
 /// Writes the line about a node, whose values are its addresses.
 fn record_node(exchange: &Exchange<'_>, action: &'static str, id: i32, old: &str, new: &str) {
-    exchange.auditor.record(Change {
+    exchange.record(Change {
         action,
         resource: &format_args!("Node:{id}"),
         old: &old,

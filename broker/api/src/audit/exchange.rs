@@ -1,10 +1,10 @@
 //! What the functions that write the lines of one API are given.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 
 use ringlog_metadata::MetadataImage;
-use ringlog_metrics::audit::{Auditor, Outcome};
+use ringlog_metrics::audit::{Auditor, Change, Outcome};
 use ringlog_wire::message::Message;
 use ringlog_wire::{DecodeError, ErrorCode};
 
@@ -15,9 +15,20 @@ pub struct Exchange<'a> {
     pub request: &'a [u8],
     pub response: Option<&'a [u8]>,
     pub before: &'a MetadataImage,
+    /// Whether a controller has got the request more than once.
+    pub was_repeated: bool,
 }
 
 impl Exchange<'_> {
+    /// Writes one line.
+    pub fn record(&self, mut change: Change<'_>) {
+        // The second attempt may have failed, or have found nothing to do, because of the first.
+        if self.was_repeated && change.outcome != Outcome::Done {
+            change.outcome = Outcome::Unknown;
+        }
+        self.auditor.record(change);
+    }
+
     pub fn request<Q: Message>(&self) -> Result<Q, DecodeError> {
         Q::read(self.version, self.request)
     }
@@ -34,26 +45,47 @@ impl Exchange<'_> {
     }
 }
 
-/// The error codes of a response, by the entry of the request to which each belongs.
+/// The results in a response, by the key of the request's entry to which each belongs.
+pub struct EntryResults<K, V>(HashMap<K, VecDeque<V>>);
+
+impl<K: Hash + Eq, V: Copy> EntryResults<K, V> {
+    pub fn new(results: impl IntoIterator<Item = (K, V)>) -> EntryResults<K, V> {
+        let mut by_key = HashMap::<K, VecDeque<V>>::new();
+        for (key, result) in results {
+            by_key.entry(key).or_default().push_back(result);
+        }
+        EntryResults(by_key)
+    }
+
+    /// The result of the next entry with this key. If a request names a key twice, some APIs answer
+    /// each entry, and others answer both at once.
+    pub fn next(&mut self, key: &K) -> Option<V> {
+        let results = self.0.get_mut(key)?;
+        if results.len() > 1 { results.pop_front() } else { results.front().copied() }
+    }
+}
+
+/// The error codes of a response.
 pub struct Outcomes<K> {
     /// An error of the whole request, which comes before those of the entries.
     overall: ErrorCode,
-    by_entry: HashMap<K, ErrorCode>,
+    by_entry: EntryResults<K, ErrorCode>,
 }
 
 impl<K: Hash + Eq> Outcomes<K> {
     pub fn new(by_entry: impl IntoIterator<Item = (K, ErrorCode)>) -> Outcomes<K> {
-        Outcomes { overall: ErrorCode::None, by_entry: by_entry.into_iter().collect() }
+        Outcomes { overall: ErrorCode::None, by_entry: EntryResults::new(by_entry) }
     }
 
     pub fn with_overall(self, overall: ErrorCode) -> Outcomes<K> {
         Outcomes { overall, ..self }
     }
 
-    pub fn of(&self, entry: &K) -> Outcome {
+    /// The outcome of the next entry with this key.
+    pub fn next(&mut self, key: &K) -> Outcome {
         if !self.overall.is_none() {
             return Outcome::of(self.overall);
         }
-        self.by_entry.get(entry).map_or(Outcome::Unknown, |code| Outcome::of(*code))
+        self.by_entry.next(key).map_or(Outcome::Unknown, Outcome::of)
     }
 }

@@ -17,15 +17,15 @@ use super::exchange::{Exchange, Outcomes};
 pub(super) fn delete(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
     let request: DeleteGroupsRequest = exchange.request()?;
     let results = exchange.response::<DeleteGroupsResponse>().unwrap_or_default().results;
-    let outcomes =
+    let mut outcomes =
         Outcomes::new(results.iter().map(|result| (&result.group_id, result.error_code)));
     for group in &request.groups_names {
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: "delete-group",
             resource: &Resource::group(group),
             old: &"",
             new: &"",
-            outcome: outcomes.of(&group),
+            outcome: outcomes.next(&group),
         });
     }
     Ok(())
@@ -38,16 +38,16 @@ pub(super) fn delete_offsets(exchange: &Exchange<'_>) -> Result<(), DecodeError>
         let partitions = topic.partitions.iter();
         partitions.map(|result| ((&topic.name, result.partition_index), result.error_code))
     });
-    let outcomes = Outcomes::new(results).with_overall(response.error_code);
+    let mut outcomes = Outcomes::new(results).with_overall(response.error_code);
     for topic in &request.topics {
         for partition in &topic.partitions {
             let index = partition.partition_index;
-            exchange.auditor.record(Change {
+            exchange.record(Change {
                 action: "delete-offset",
                 resource: &Resource::group(&request.group_id),
                 old: &format_args!("topic={} partition={index}", topic.name),
                 new: &"",
-                outcome: outcomes.of(&(&topic.name, index)),
+                outcome: outcomes.next(&(&topic.name, index)),
             });
         }
     }
@@ -61,11 +61,11 @@ pub(super) fn reset_share_offsets(exchange: &Exchange<'_>) -> Result<(), DecodeE
         let partitions = topic.partitions.iter();
         partitions.map(|result| ((&topic.topic_name, result.partition_index), result.error_code))
     });
-    let outcomes = Outcomes::new(results).with_overall(response.error_code);
+    let mut outcomes = Outcomes::new(results).with_overall(response.error_code);
     for topic in &request.topics {
         for partition in &topic.partitions {
             let (name, index) = (&topic.topic_name, partition.partition_index);
-            exchange.auditor.record(Change {
+            exchange.record(Change {
                 action: "reset-offset",
                 resource: &Resource::group(&request.group_id),
                 old: &"",
@@ -73,7 +73,7 @@ pub(super) fn reset_share_offsets(exchange: &Exchange<'_>) -> Result<(), DecodeE
                     "topic={name} partition={index} offset={}",
                     partition.start_offset
                 ),
-                outcome: outcomes.of(&(name, index)),
+                outcome: outcomes.next(&(name, index)),
             });
         }
     }
@@ -84,14 +84,14 @@ pub(super) fn delete_share_offsets(exchange: &Exchange<'_>) -> Result<(), Decode
     let request: DeleteShareGroupOffsetsRequest = exchange.request()?;
     let response = exchange.response::<DeleteShareGroupOffsetsResponse>().unwrap_or_default();
     let results = response.responses.iter().map(|result| (&result.topic_name, result.error_code));
-    let outcomes = Outcomes::new(results).with_overall(response.error_code);
+    let mut outcomes = Outcomes::new(results).with_overall(response.error_code);
     for topic in &request.topics {
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: "delete-offset",
             resource: &Resource::group(&request.group_id),
             old: &format_args!("topic={}", topic.topic_name),
             new: &"",
-            outcome: outcomes.of(&&topic.topic_name),
+            outcome: outcomes.next(&&topic.topic_name),
         });
     }
     Ok(())

@@ -75,6 +75,7 @@ pub struct AuditedRequest {
     version: i16,
     body: Vec<u8>,
     before: Arc<MetadataImage>,
+    was_repeated: bool,
 }
 
 impl AuditedRequest {
@@ -92,7 +93,8 @@ impl AuditedRequest {
     ) -> Option<AuditedRequest> {
         let Request { api, version, body, .. } = *request;
         let describe = Some(describer(api)?);
-        Some(AuditedRequest { auditor, describe, api, version, body: body.to_vec(), before })
+        let body = body.to_vec();
+        Some(AuditedRequest { auditor, describe, api, version, body, before, was_repeated: false })
     }
 
     /// Like [`AuditedRequest::new`], for a request that a broker has got.
@@ -119,7 +121,7 @@ impl AuditedRequest {
     }
 
     /// Writes the lines when the handler's `outcome` has led to a reply, now or later.
-    pub(crate) fn finish_with(self, outcome: HandlerOutcome) -> HandlerOutcome {
+    pub(crate) fn finish_with(mut self, outcome: HandlerOutcome) -> HandlerOutcome {
         match outcome {
             HandlerOutcome::Respond(response) => {
                 self.finish(Some(&response.bytes));
@@ -130,8 +132,9 @@ impl AuditedRequest {
                 wrapped.bytes += self.body.len();
                 HandlerOutcome::Forward(
                     wrapped,
-                    Box::new(|metadata, envelope, result| {
-                        self.finish_with(after(metadata, envelope, result))
+                    Box::new(move |metadata, sent, result| {
+                        self.was_repeated = sent.times_sent > 1;
+                        self.finish_with(after(metadata, sent, result))
                     }),
                 )
             }
@@ -177,6 +180,7 @@ impl AuditedRequest {
             request: &self.body,
             response: parsed.map(|(_, body)| body),
             before: &self.before,
+            was_repeated: self.was_repeated,
         });
     }
 }

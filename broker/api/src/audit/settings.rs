@@ -1,5 +1,6 @@
 //! The audit lines about settings and quotas. Each setting gets a line of its own.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 
@@ -50,14 +51,24 @@ impl Display for Setting<'_> {
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct ConfigResource<'a>(i8, &'a str);
 
+impl<'a> ConfigResource<'a> {
+    /// The name under which the metadata has the settings. `01` and `+1` also name broker 1.
+    fn stored_name(self) -> Cow<'a, str> {
+        match (self.0, self.1.parse::<i32>()) {
+            (RESOURCE_BROKER, Ok(id)) => id.to_string().into(),
+            _ => self.1.into(),
+        }
+    }
+}
+
 impl Display for ConfigResource<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {
-            ConfigResource(RESOURCE_TOPIC, name) => write!(out, "Topic:{name}"),
-            ConfigResource(RESOURCE_GROUP, name) => write!(out, "Group:{name}"),
-            ConfigResource(RESOURCE_BROKER, "") => out.write_str("Broker:<default>"),
-            ConfigResource(RESOURCE_BROKER, id) => write!(out, "Broker:{id}"),
-            ConfigResource(resource_type, name) => write!(out, "Type{resource_type}:{name}"),
+        match (self.0, &*self.stored_name()) {
+            (RESOURCE_TOPIC, name) => write!(out, "Topic:{name}"),
+            (RESOURCE_GROUP, name) => write!(out, "Group:{name}"),
+            (RESOURCE_BROKER, "") => out.write_str("Broker:<default>"),
+            (RESOURCE_BROKER, id) => write!(out, "Broker:{id}"),
+            (resource_type, name) => write!(out, "Type{resource_type}:{name}"),
         }
     }
 }
@@ -69,15 +80,15 @@ fn record(
     new: Setting<'_>,
     outcome: Outcome,
 ) {
-    let ConfigResource(resource_type, resource_name) = resource;
-    let settings = exchange.before.configs_of(resource_type, resource_name);
+    let ConfigResource(resource_type, _) = resource;
+    let settings = exchange.before.configs_of(resource_type, &resource.stored_name());
     let old = settings.and_then(|settings| settings.get(new.name)).map(String::as_str);
-    exchange.auditor.record(Change {
+    exchange.record(Change {
         action: "change-setting",
         resource: &resource,
         old: &Setting::new(resource_type, new.name, old),
         new: &new,
-        outcome: outcome.unchanged_if(new.operator == "=" && old == new.value),
+        outcome,
     });
 }
 
@@ -87,20 +98,20 @@ pub(super) fn replace(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
         return Ok(());
     }
     let results = exchange.response::<AlterConfigsResponse>().unwrap_or_default().responses;
-    let outcomes = Outcomes::new(results.iter().map(|result| {
+    let mut outcomes = Outcomes::new(results.iter().map(|result| {
         (ConfigResource(result.resource_type, &result.resource_name), result.error_code)
     }));
     for asked in &request.resources {
         let resource_type = asked.resource_type;
         let resource = ConfigResource(resource_type, &asked.resource_name);
-        let outcome = outcomes.of(&resource);
+        let outcome = outcomes.next(&resource);
         for config in &asked.configs {
             let new = Setting::new(resource_type, &config.name, config.value.as_deref());
             record(exchange, resource, new, outcome);
         }
         // This API also deletes every setting that the request leaves out.
         let named = BTreeSet::from_iter(asked.configs.iter().map(|config| &config.name));
-        let before = exchange.before.configs_of(resource_type, &asked.resource_name);
+        let before = exchange.before.configs_of(resource_type, &resource.stored_name());
         for name in before.into_iter().flat_map(|settings| settings.keys()) {
             if !named.contains(name) {
                 record(exchange, resource, Setting::new(resource_type, name, None), outcome);
@@ -116,7 +127,7 @@ pub(super) fn change(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
         return Ok(());
     }
     let response = exchange.response::<IncrementalAlterConfigsResponse>().unwrap_or_default();
-    let outcomes = Outcomes::new(response.responses.iter().map(|result| {
+    let mut outcomes = Outcomes::new(response.responses.iter().map(|result| {
         (ConfigResource(result.resource_type, &result.resource_name), result.error_code)
     }));
     for asked in &request.resources {
@@ -124,7 +135,7 @@ pub(super) fn change(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
             continue;
         }
         let resource = ConfigResource(asked.resource_type, &asked.resource_name);
-        let outcome = outcomes.of(&resource);
+        let outcome = outcomes.next(&resource);
         for config in &asked.configs {
             let set = Setting::new(asked.resource_type, &config.name, config.value.as_deref());
             let new = match AlterConfigOp::from_code(config.config_operation) {
@@ -149,23 +160,23 @@ pub(super) fn change_quotas(exchange: &Exchange<'_>) -> Result<(), DecodeError> 
         return Ok(());
     }
     let results = exchange.response::<AlterClientQuotasResponse>().unwrap_or_default().entries;
-    let outcomes = Outcomes::new(
+    let mut outcomes = Outcomes::new(
         results.iter().map(|result| (quota_entity(&result.entity), result.error_code)),
     );
     for entry in &request.entries {
         let entity = quota_entity(&entry.entity);
-        let outcome = outcomes.of(&entity);
+        let outcome = outcomes.next(&entity);
         for operation in &entry.ops {
             let name = &operation.key;
             let old = exchange.before.quotas.value(&entity, name);
             let new = (!operation.remove).then_some(operation.value);
             let text = |value: Option<f64>| value.map(|value| format!("{name}={value}"));
-            exchange.auditor.record(Change {
+            exchange.record(Change {
                 action: "change-quota",
                 resource: &format_args!("Quota:{entity}"),
                 old: &text(old).unwrap_or_default(),
                 new: &text(new).unwrap_or_default(),
-                outcome: outcome.unchanged_if(old == new),
+                outcome,
             });
         }
     }

@@ -1,6 +1,5 @@
 //! The audit lines about topics and their partitions.
 
-use std::collections::HashMap;
 use std::fmt::{self, Display};
 
 use ringlog_metadata::access::Resource;
@@ -21,7 +20,7 @@ use ringlog_wire::api::elect_leaders::{
 };
 use ringlog_wire::{DecodeError, ErrorCode};
 
-use super::exchange::{Exchange, Outcomes};
+use super::exchange::{EntryResults, Exchange, Outcomes};
 use super::settings::Setting;
 
 /// A topic's size and its own settings, as in `partitions=3 replicas=2 retention.ms=-1`.
@@ -87,11 +86,11 @@ pub(super) fn create(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
         return Ok(());
     }
     let response = exchange.response::<CreateTopicsResponse>().unwrap_or_default();
-    let results: HashMap<_, _> =
-        response.topics.iter().map(|result| (&result.name, result)).collect();
+    let mut results =
+        EntryResults::new(response.topics.iter().map(|result| (&result.name, result)));
     for topic in &request.topics {
-        let result = results.get(&topic.name).copied();
-        exchange.auditor.record(Change {
+        let result = results.next(&&topic.name);
+        exchange.record(Change {
             action: "create-topic",
             resource: &Resource::topic(&topic.name),
             old: &"",
@@ -105,13 +104,14 @@ pub(super) fn create(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
 pub(super) fn delete(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
     let request: DeleteTopicsRequest = exchange.request()?;
     let results = exchange.response::<DeleteTopicsResponse>().unwrap_or_default().responses;
-    let by_id = Outcomes::new(results.iter().map(|result| (result.topic_id, result.error_code)));
-    let by_name =
+    let mut by_id =
+        Outcomes::new(results.iter().map(|result| (result.topic_id, result.error_code)));
+    let mut by_name =
         Outcomes::new(results.iter().map(|result| (result.name.as_deref(), result.error_code)));
     let before = exchange.before;
     let record = |name: &str, outcome| {
         let old = before.topic_named(name).map(|topic| TopicShape::of_existing(before, topic));
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: "delete-topic",
             resource: &Resource::topic(name),
             old: old.as_ref().map_or(&"" as &dyn Display, |old| old),
@@ -120,13 +120,13 @@ pub(super) fn delete(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
         });
     };
     for name in &request.topic_names {
-        record(name, by_name.of(&Some(name)));
+        record(name, by_name.next(&Some(name)));
     }
     for topic in &request.topics {
         match (&topic.name, before.topic(topic.topic_id)) {
-            (Some(name), _) => record(name, by_name.of(&Some(name))),
-            (None, Some(known)) => record(&known.name, by_id.of(&topic.topic_id)),
-            (None, None) => record(&topic.topic_id.to_string(), by_id.of(&topic.topic_id)),
+            (Some(name), _) => record(name, by_name.next(&Some(name))),
+            (None, Some(known)) => record(&known.name, by_id.next(&topic.topic_id)),
+            (None, None) => record(&topic.topic_id.to_string(), by_id.next(&topic.topic_id)),
         }
     }
     Ok(())
@@ -138,15 +138,16 @@ pub(super) fn add_partitions(exchange: &Exchange<'_>) -> Result<(), DecodeError>
         return Ok(());
     }
     let results = exchange.response::<CreatePartitionsResponse>().unwrap_or_default().results;
-    let outcomes = Outcomes::new(results.iter().map(|result| (&result.name, result.error_code)));
+    let mut outcomes =
+        Outcomes::new(results.iter().map(|result| (&result.name, result.error_code)));
     for topic in &request.topics {
         let old = exchange.before.topic_named(&topic.name).map_or(0, |old| old.partitions.len());
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: "add-partitions",
             resource: &Resource::topic(&topic.name),
             old: &format_args!("partitions={old}"),
             new: &format_args!("partitions={}", topic.count),
-            outcome: outcomes.of(&&topic.name),
+            outcome: outcomes.next(&&topic.name),
         });
     }
     Ok(())
@@ -155,20 +156,17 @@ pub(super) fn add_partitions(exchange: &Exchange<'_>) -> Result<(), DecodeError>
 pub(super) fn delete_records(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
     let request: DeleteRecordsRequest = exchange.request()?;
     let response = exchange.response::<DeleteRecordsResponse>().unwrap_or_default();
-    let mut results = HashMap::new();
-    for topic in &response.topics {
-        for result in &topic.partitions {
-            results.insert((&topic.name, result.partition_index), result);
-        }
-    }
+    let mut results = EntryResults::new(response.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|result| ((&topic.name, result.partition_index), result))
+    }));
     for topic in &request.topics {
         for asked in &topic.partitions {
             let index = asked.partition_index;
-            let result = results.get(&(&topic.name, index));
+            let result = results.next(&(&topic.name, index));
             // The request may name the high watermark by -1, and the response has the number.
             let done = result.filter(|result| result.error_code.is_none());
             let start = done.map_or(asked.offset, |result| result.low_watermark);
-            exchange.auditor.record(Change {
+            exchange.record(Change {
                 action: "delete-records",
                 resource: &Resource::topic(&topic.name),
                 old: &"",
@@ -187,7 +185,7 @@ pub(super) fn reassign(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
         let partitions = topic.partitions.iter();
         partitions.map(|result| ((&topic.name, result.partition_index), result.error_code))
     });
-    let outcomes = Outcomes::new(results).with_overall(response.error_code);
+    let mut outcomes = Outcomes::new(results).with_overall(response.error_code);
     for topic in &request.topics {
         for asked in &topic.partitions {
             let index = asked.partition_index;
@@ -202,12 +200,12 @@ pub(super) fn reassign(exchange: &Exchange<'_>) -> Result<(), DecodeError> {
                     ("cancel-reassignment", kept.copied().collect())
                 }
             };
-            exchange.auditor.record(Change {
+            exchange.record(Change {
                 action,
                 resource: &Resource::topic(&topic.name),
                 old: &format_args!("partition={index} replicas={old:?}"),
                 new: &format_args!("partition={index} replicas={new:?}"),
-                outcome: outcomes.of(&(&topic.name, index)),
+                outcome: outcomes.next(&(&topic.name, index)),
             });
         }
     }
@@ -220,7 +218,7 @@ pub(super) fn elect_leaders(exchange: &Exchange<'_>) -> Result<(), DecodeError> 
     let response = exchange.response::<ElectLeadersResponse>();
     // A request may stand for all partitions, so only the response names the elections.
     let Some(response) = response.as_ref().filter(|response| response.error_code.is_none()) else {
-        exchange.auditor.record(Change {
+        exchange.record(Change {
             action: "elect-leader",
             resource: &Resource::CLUSTER,
             old: &"",
@@ -236,7 +234,7 @@ pub(super) fn elect_leaders(exchange: &Exchange<'_>) -> Result<(), DecodeError> 
             }
             let index = result.partition_id;
             let old = partition(exchange.before, &topic.topic, index).map_or(-1, |old| old.leader);
-            exchange.auditor.record(Change {
+            exchange.record(Change {
                 action: "elect-leader",
                 resource: &Resource::topic(&topic.topic),
                 old: &format_args!("partition={index} leader={old}"),

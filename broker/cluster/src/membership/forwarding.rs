@@ -38,8 +38,6 @@ const HELD_BYTES_MAX: usize = 32 << 20;
 struct QueuedRequest {
     request: ForwardedRequest,
     deadline: Instant,
-    /// Whether a controller may have acted on it.
-    was_sent: bool,
 }
 
 /// A response that waits until the shards have applied the metadata record at `offset`.
@@ -65,7 +63,7 @@ fn respond(
     result: Result<Vec<u8>, ForwardFailure>,
 ) {
     let ForwardedRequest { shard, key, wrapped } = request;
-    shards.post(shard, ClusterNotice::Forwarded(key, Box::new(wrapped.envelope), result));
+    shards.post(shard, ClusterNotice::Forwarded(key, Box::new(wrapped), result));
 }
 
 /// Turns the response to an [`EnvelopedRequest::own`] request into that of an envelope.
@@ -102,7 +100,7 @@ impl ForwardingManager {
         let is_brief = is_remote && request.wrapped.is_optional;
         let deadline = now + if is_brief { OPTIONAL_WAIT } else { request.wrapped.wait };
         self.search_at = Some(self.search_at.map_or(deadline, |at| at.min(deadline)));
-        self.queue.push(principal, bytes, QueuedRequest { deadline, request, was_sent: false });
+        self.queue.push(principal, bytes, QueuedRequest { deadline, request });
     }
 
     /// When the next request may have to be answered, whatever the controller does.
@@ -131,11 +129,11 @@ impl ForwardingManager {
         }
         let count = self.queue.iter().len();
         for index in (0..count).rev() {
-            let Some(&mut QueuedRequest { deadline, was_sent, ref request }) =
-                self.queue.get_mut(index)
+            let Some(&mut QueuedRequest { deadline, ref request }) = self.queue.get_mut(index)
             else {
                 continue;
             };
+            let was_sent = request.wrapped.times_sent > 0;
             let failure = match &outage {
                 Some(ForwardFailure::ControllerFailed) => ForwardFailure::ControllerFailed,
                 Some(failure) if request.wrapped.is_optional => failure.clone(),
@@ -185,7 +183,7 @@ impl ForwardingManager {
             && has_capacity
             && let Some(next) = self.queue.get_mut(0)
         {
-            next.was_sent = true;
+            next.request.wrapped.times_sent += 1;
             let EnvelopedRequest { envelope, own, .. } = &next.request.wrapped;
             match own {
                 Some(own) => self.link.send(reactor, &create_topics::API, TIMEOUT, |_| own.clone()),

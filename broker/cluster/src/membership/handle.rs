@@ -22,7 +22,6 @@ use ringlog_partition::replica::IsrChange;
 use ringlog_partition::slab::ForwardKey;
 use ringlog_shard::{ShardId, ShardSender};
 use ringlog_wire::api::broker_heartbeat::{LogEnd, PartitionUsage};
-use ringlog_wire::api::envelope::EnvelopeRequest;
 
 /// The interval of the membership thread's housekeeping, and of its retries.
 pub(super) const TICK: Duration = Duration::from_secs(1);
@@ -54,7 +53,7 @@ pub enum ClusterNotice {
     /// The controller has refused a leader's proposal.
     IsrChangeRefused(TopicPartition, IsrChange),
     /// The request that was forwarded under this key, and the controller's response to it.
-    Forwarded(ForwardKey, Box<EnvelopeRequest>, Result<Vec<u8>, ForwardFailure>),
+    Forwarded(ForwardKey, Box<EnvelopedRequest>, Result<Vec<u8>, ForwardFailure>),
     /// Write what is dirty, close the logs, and stop.
     Stop,
 }

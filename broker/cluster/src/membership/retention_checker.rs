@@ -82,7 +82,7 @@ impl RetentionChecker {
         self.reachability.follow(image);
         let has_plan = balance::is_active(image);
         if has_plan && !self.had_plan {
-            // The plan must not rely on answers that may be minutes old.
+            // The plan must not rely on answers that may be a minute old.
             self.retention_check.begin_round(reactor.steady_ms());
             self.reachability.forget_answers();
             self.has_news = true;

@@ -18,8 +18,9 @@ use crate::{BrokerImage, MetadataImage};
 /// The file of [`RetentionReports`] at the root of the data directory.
 pub const RETENTION_REPORTS_FILE: &str = "ringlog.survey";
 
-/// How often all brokers are asked again, in milliseconds. Their dynamic settings can change.
-const REPEAT_MS: i64 = 300_000;
+/// How often all brokers are asked again, in milliseconds. Their dynamic settings can change,
+/// and a firewall can close.
+const REPEAT_MS: i64 = 60_000;
 
 /// How long a broker may stay silent before that is reported, in milliseconds. This is the default
 /// delay of the first retention check, so a shorter silence has held nothing up.

@@ -33,7 +33,6 @@ use ringlog_shard::JobQueue;
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_storage::journal;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::envelope::EnvelopeRequest;
 
 use crate::components::balancer::ShardBalancer;
 use crate::components::handover::ShardHandover;
@@ -472,7 +471,7 @@ impl Components {
         &mut self,
         cx: &mut Context<'_>,
         key: ForwardKey,
-        envelope: &EnvelopeRequest,
+        sent: &EnvelopedRequest,
         result: Result<Vec<u8>, ForwardFailure>,
     ) {
         match self.forwarded.remove(key) {
@@ -484,7 +483,7 @@ impl Components {
                     let whom = format_args!("a client's {} request", to.api.name);
                     cx.refused(ExhaustedResource::ControllerQueue, ResponsibleParty::Client, &whom);
                 }
-                let outcome = cx.run_handler(to, |metadata| after(metadata, envelope, result));
+                let outcome = cx.run_handler(to, |metadata| after(metadata, sent, result));
                 if let Some(outcome) = outcome {
                     self.carry_out(cx, to, outcome);
                 }
@@ -553,7 +552,7 @@ impl Components {
             }
             JobCompletion::Checked(key, wrapped, Err(why)) => {
                 let failure = ForwardFailure::Invalid(why.to_string());
-                self.forwarding_ended(cx, key, &wrapped.envelope, Err(failure));
+                self.forwarding_ended(cx, key, &wrapped, Err(failure));
             }
             JobCompletion::HeapTrimmed => {}
             JobCompletion::BalancePlanned(moves, planner) => {

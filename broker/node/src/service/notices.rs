@@ -36,8 +36,8 @@ pub fn apply(
         ClusterNotice::IsrChangeRefused(topic_partition, change) => {
             upkeep::isr_change_refused(cx, topic_partition, &change)
         }
-        ClusterNotice::Forwarded(key, envelope, result) => {
-            components.forwarding_ended(cx, key, &envelope, result)
+        ClusterNotice::Forwarded(key, sent, result) => {
+            components.forwarding_ended(cx, key, &sent, result)
         }
     }
 }
