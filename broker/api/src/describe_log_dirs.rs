@@ -84,20 +84,17 @@ pub fn handle(
         DescribeLogDirsResponse { results, write_health, unfit_dirs, ..Default::default() }
     };
     if body.topics.is_some_and(|topics| topics.is_empty()) {
-        return HandlerOutcome::Diagnose(request.respond_later(
-            move |HealthFindings { problems, warnings, unreachable_brokers, shards }| {
-                DescribeLogDirsResponse {
-                    unreachable_brokers: unreachable_brokers
-                        .iter()
-                        .map(|other| other.problem())
-                        .collect(),
-                    shards,
-                    problems,
-                    warnings,
-                    ..describe(Vec::new())
-                }
-            },
-        ));
+        return HandlerOutcome::Diagnose(request.respond_later(move |findings: HealthFindings| {
+            let unreachable = findings.unreachable_brokers.iter();
+            DescribeLogDirsResponse {
+                unreachable_brokers: unreachable.map(|other| other.problem()).collect(),
+                reached_brokers: findings.reached_brokers,
+                shards: findings.shards,
+                problems: findings.problems,
+                warnings: findings.warnings,
+                ..describe(Vec::new())
+            }
+        }));
     }
     request.call_partitions_unlimited(subrequests, describe)
 }

@@ -49,6 +49,9 @@ pub struct ClusterStatus {
     pub is_quorum_hidden: bool,
     /// All registered brokers, by ascending id.
     pub brokers: Vec<BrokerStatus>,
+    /// The running brokers that have not answered all the others yet, by ascending id. That is
+    /// normal for a few seconds after a start.
+    pub unreached_brokers: Vec<i32>,
     /// The number of partitions in the topics that the user may describe.
     pub partitions: usize,
     /// The partitions that are not healthy.
@@ -359,6 +362,7 @@ impl Admin {
             quorum: quorum.ok().map(|it| it.status()),
             is_quorum_hidden,
             brokers,
+            unreached_brokers: unreached_brokers(&reports),
             partitions: partitions(&topics).count(),
             unhealthy_partitions: unhealthy.collect(),
         })
@@ -375,6 +379,8 @@ struct BrokerReport {
     warnings: Vec<String>,
     /// A sentence about each other broker that it cannot reach.
     unreachable_brokers: Vec<String>,
+    /// Its own id, and those of the brokers that have answered it. An Apache broker names none.
+    reached_brokers: Vec<i32>,
     load: Option<BrokerLoad>,
 }
 
@@ -397,8 +403,14 @@ impl BrokerReport {
             Err(_) => None,
         };
         let is_silent = outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::CannotConnect);
-        let DescribeLogDirsResponse { problems, mut warnings, unreachable_brokers, shards, .. } =
-            outcome.unwrap_or_default();
+        let DescribeLogDirsResponse {
+            problems,
+            mut warnings,
+            unreachable_brokers,
+            reached_brokers,
+            shards,
+            ..
+        } = outcome.unwrap_or_default();
         warnings.retain(|warning| !unreachable_brokers.contains(warning));
         if is_silent && what.is_none() {
             warnings.push(format!(
@@ -408,7 +420,15 @@ impl BrokerReport {
         }
         let write_problem = what.map(|what| format!("Broker {id} {what}. See its /health."));
         let load = BrokerLoad::of(&shards);
-        BrokerReport { id: *id, write_problem, problems, warnings, unreachable_brokers, load }
+        BrokerReport {
+            id: *id,
+            write_problem,
+            problems,
+            warnings,
+            unreachable_brokers,
+            reached_brokers,
+            load,
+        }
     }
 }
 
@@ -448,6 +468,13 @@ fn merged(reports: &[BrokerReport], texts: fn(&BrokerReport) -> &Vec<String>) ->
 fn unreachable_brokers(reports: &[BrokerReport]) -> Vec<String> {
     let found = by_text(reports, |report| &report.unreachable_brokers);
     found.map(|(text, brokers)| format!("{text} Seen by: {}.", brokers.to_lowercase())).collect()
+}
+
+fn unreached_brokers(reports: &[BrokerReport]) -> Vec<i32> {
+    let lists = reports.iter().map(|report| &report.reached_brokers);
+    let lists = Vec::from_iter(lists.filter(|reached| !reached.is_empty()));
+    let ids = reports.iter().map(|report| report.id);
+    ids.filter(|id| lists.iter().any(|reached| !reached.contains(id))).collect()
 }
 
 /// All partitions, each with the name of its topic.

@@ -189,6 +189,7 @@ pub fn findings(broker: &BrokerSnapshot) -> HealthFindings {
         problems: broker.run(HEALTH_CHECKS),
         warnings: broker.run(WARNINGS),
         unreachable_brokers: broker.status.unreachable_brokers.clone(),
+        reached_brokers: broker.status.reached_brokers.clone(),
         shards,
     }
 }

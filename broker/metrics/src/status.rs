@@ -222,6 +222,8 @@ pub struct ProcessStatus {
     pub new_address: Option<NewAddress>,
     /// The running brokers to which this broker cannot connect.
     pub unreachable_brokers: Vec<UnreachableBroker>,
+    /// The ids of this broker, and of the running brokers that have answered it.
+    pub reached_brokers: Vec<i32>,
     /// Whether the broker can write.
     pub write_health: WriteHealth,
     /// All zero if the container has never had a CPU limit.
@@ -281,6 +283,8 @@ pub struct HealthFindings {
     pub warnings: Vec<String>,
     /// The running brokers to which this one cannot connect. The warnings name them too.
     pub unreachable_brokers: Vec<UnreachableBroker>,
+    /// The ids of this broker, and of the running brokers that have answered it.
+    pub reached_brokers: Vec<i32>,
     /// The load of each shard that has answered.
     pub shards: Vec<ringlog_wire::api::describe_log_dirs::ShardLoad>,
 }

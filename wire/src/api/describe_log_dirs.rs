@@ -49,6 +49,9 @@ messages! {
         /// Ringlog's own field: those of the `warnings` that are about other brokers which this one
         /// cannot reach.
         unreachable_brokers: Vec<String> => 2+ ignorable, tag 10015;
+        /// Ringlog's own field: the ids of this broker, and of the running brokers that have
+        /// answered it at their advertised addresses.
+        reached_brokers: Vec<i32> => 2+ ignorable, tag 10016;
     }
 
     /// What a shard has done in its last measurement. Work is the estimated CPU time, in

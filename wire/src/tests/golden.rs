@@ -97,6 +97,7 @@ fn describe_log_dirs_version_5() {
         problems: Vec::new(),
         warnings: Vec::new(),
         unreachable_brokers: Vec::new(),
+        reached_brokers: Vec::new(),
         throttle_time_ms: 0,
         error_code: ErrorCode::None,
         results: vec![result],

@@ -432,13 +432,15 @@ impl MembershipThread {
         }
     }
 
-    /// Tells `/health` and the log which brokers this one cannot reach.
-    fn report_unreachable_brokers(&self, now_ms: i64) {
+    /// Tells `/health`, `ringlog cluster status` and the log which brokers this one can reach.
+    fn report_reachability(&self, now_ms: i64) {
         let listener = &self.start.cluster.settings.listener;
-        let brokers =
-            self.retention_checker.reachability.unreachable(now_ms, &self.image, listener);
-        let before =
-            std::mem::replace(&mut self.start.status.lock().unreachable_brokers, brokers.clone());
+        let reachability = &self.retention_checker.reachability;
+        let brokers = reachability.unreachable(now_ms, &self.image, listener);
+        let mut status = self.start.status.lock();
+        status.reached_brokers = reachability.reached(&self.image);
+        let before = std::mem::replace(&mut status.unreachable_brokers, brokers.clone());
+        drop(status);
         for broker in brokers {
             if before.iter().all(|known| known.id != broker.id) {
                 tracing::warn!("{}", broker.problem());
@@ -449,7 +451,7 @@ impl MembershipThread {
     /// The part of a turn that needs the shards.
     fn poll_serving(&mut self, reactor: &mut MembershipReactor, is_tick: bool) {
         if is_tick {
-            self.report_unreachable_brokers(reactor.steady_ms());
+            self.report_reachability(reactor.steady_ms());
         }
         let applied_offset = self.applied_offset();
         let outage = self.outage();

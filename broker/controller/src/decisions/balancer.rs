@@ -64,8 +64,8 @@ impl fmt::Display for BalancingObstacle {
             ),
             BalancingObstacle::Unreached { broker, by, .. } => write!(
                 out,
-                "Broker {by} cannot reach broker {broker}, so no replica is moved. The /health of \
-                 broker {by} says why. Check the address that broker {broker} advertises."
+                "Broker {by} cannot reach broker {broker}, so no replica is moved. Check the \
+                 address that broker {broker} advertises, and the firewalls of both machines."
             ),
             BalancingObstacle::Refused(why) => out.write_str(why),
             BalancingObstacle::NotCopying(ids) => write!(

@@ -88,6 +88,13 @@ impl Reachability {
         })
     }
 
+    /// The ids of this broker, and of the running brokers that have answered it.
+    pub fn reached(&self, image: &MetadataImage) -> Vec<i32> {
+        let answered =
+            self.peers(image).filter(|(_, last)| matches!(last, Some(Contact::Answered)));
+        answered.map(|(peer, _)| peer.id).chain([self.node_id]).collect()
+    }
+
     /// The running brokers that are not known to answer, for the controller.
     pub fn unreached(&self, image: &MetadataImage) -> Vec<UnreachedBroker> {
         let mut unreached = Vec::new();
@@ -137,7 +144,7 @@ impl UnreachableBroker {
         format!(
             "Broker {id} runs, but cannot be reached{at}: {why}. Its partitions cannot be \
              replicated. Check the address that broker {id} advertises, its certificate, and the \
-             firewall."
+             firewalls of both machines."
         )
     }
 }

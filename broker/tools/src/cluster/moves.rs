@@ -3,6 +3,7 @@
 //! the command may end at any time. Clusters with Apache Kafka are left to [`direct`].
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use clap::Args;
 use ringlog_client::view::{ClusterView, QuorumInfo, address_of, read_plan};
@@ -175,7 +176,7 @@ fn run(
         // Nobody but this command checks that the new replicas will be of use.
         usage::check_receivers(bootstrap, view, &round)?;
     }
-    show(&round, task, args);
+    show(view, &round, task, args);
     if !is_confirmed("Carry it out?", args.yes) {
         return Ok(BalancingOutcome::Declined);
     }
@@ -192,7 +193,7 @@ fn run(
     Ok(if meets_goals { BalancingOutcome::Complete } else { BalancingOutcome::CarriedOut })
 }
 
-fn show(round: &ReassignmentRound, task: BalancingTask, args: &MoveArgs) {
+fn show(view: &ClusterView, round: &ReassignmentRound, task: BalancingTask, args: &MoveArgs) {
     let ReassignmentRound { moves, is_last, uneven_partitions, crowded_brokers } = round;
     let row = |it: &PartitionMove| {
         vec![format!("{}-{}", it.topic, it.index), numbers(&it.from), numbers(&it.to)]
@@ -218,6 +219,15 @@ fn show(round: &ReassignmentRound, task: BalancingTask, args: &MoveArgs) {
     if *uneven_partitions > 0 {
         let partitions = counted(*uneven_partitions, "partition", "partitions");
         say(&format!("Warning: this leaves {partitions} uneven over the racks."));
+    }
+    // The planner does not count this as uneven, if the rack's last broker is leaving.
+    let narrowed = moves.iter().filter(|planned| loses_a_rack(view, planned)).count();
+    if narrowed > 0 {
+        let partitions = counted(narrowed, "partition", "partitions");
+        say(&format!(
+            "Warning: this leaves {partitions} in fewer racks than now. The loss of one rack can \
+             then stop their writes."
+        ));
     }
     if !crowded_brokers.is_empty() {
         let brokers = numbers(crowded_brokers);
@@ -284,4 +294,13 @@ pub fn progress(plan: &PlanProgress) -> String {
             size(plan.bytes_per_second)
         ),
     }
+}
+
+/// Whether a partition's new replicas are in fewer racks than its present ones.
+fn loses_a_rack(view: &ClusterView, planned: &PartitionMove) -> bool {
+    let racks_of = |replicas: &[i32]| {
+        let brokers = view.brokers.iter().filter(|broker| replicas.contains(&broker.broker_id));
+        BTreeSet::from_iter(brokers.filter_map(|broker| broker.rack.as_deref())).len()
+    };
+    racks_of(&planned.to) < racks_of(&planned.from)
 }

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use clap::Args;
 use ringlog_client::{
-    Admin, BootstrapServers, ClusterStatus, PartitionHealth, Result, VoterStatus, counted, now,
+    Admin, BootstrapServers, ClusterStatus, ErrorKind, PartitionHealth, Result, VoterStatus,
+    counted, now,
 };
 use serde_json::json;
 
 use super::{direct, moves};
+use crate::output::numbers;
 use crate::output::say;
 use crate::{table, time};
 
@@ -22,7 +24,8 @@ pub struct StatusArgs {
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Wait until the cluster is healthy, for at most this long, such as 90s or 5m
+    /// Wait until the cluster is healthy and its brokers have reached each other, for at most this
+    /// long, such as 90s or 5m
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "120")]
     #[arg(value_parser = time::parse_seconds)]
     wait: Option<u32>,
@@ -31,7 +34,16 @@ pub struct StatusArgs {
     brokers: usize,
 }
 
-fn read(bootstrap: &BootstrapServers, brokers_min: usize) -> Result<ClusterStatus> {
+/// What a healthy cluster must have, besides no problems.
+#[derive(Clone, Copy)]
+struct Demands {
+    brokers_min: usize,
+    /// A broker with a wrong address looks healthy until the others have tried it.
+    all_are_reached: bool,
+}
+
+fn read(bootstrap: &BootstrapServers, demands: Demands) -> Result<ClusterStatus> {
+    let Demands { brokers_min, all_are_reached } = demands;
     let mut status = Admin::connect(bootstrap)?.confirmed_cluster_status()?;
     if status.is_quorum_hidden {
         let hidden = "The state of the controllers is not known. It needs Describe on the cluster.";
@@ -40,6 +52,10 @@ fn read(bootstrap: &BootstrapServers, brokers_min: usize) -> Result<ClusterStatu
     let running = status.brokers.iter().filter(|it| !it.is_fenced).count();
     if running < brokers_min {
         status.problems.push(format!("Only {running} of {brokers_min} brokers are running."));
+    }
+    if all_are_reached && status.problems.is_empty() && !status.unreached_brokers.is_empty() {
+        let ids = numbers(&status.unreached_brokers);
+        status.problems.push(format!("These brokers have not answered all the others yet: {ids}."));
     }
     status.is_healthy = status.problems.is_empty();
     Ok(status)
@@ -100,17 +116,22 @@ fn json(status: &ClusterStatus) -> String {
 /// Looks at the cluster until it is healthy, `seconds` have passed, or `goes_on` returns false.
 fn wait(
     bootstrap: &BootstrapServers,
-    brokers_min: usize,
+    demands: Demands,
     seconds: u32,
     mut goes_on: impl FnMut() -> bool,
 ) -> Result<ClusterStatus> {
     let deadline = now() + Duration::from_secs(seconds.into());
-    let mut status = read(bootstrap, brokers_min);
-    while !status.as_ref().is_ok_and(|it| it.is_healthy) && now() < deadline && goes_on() {
+    loop {
+        let status = read(bootstrap, demands);
+        let is_final = match &status {
+            Ok(status) => status.is_healthy,
+            Err(error) => error.kind == ErrorKind::LoginFailed,
+        };
+        if is_final || now() >= deadline || !goes_on() {
+            return status;
+        }
         std::thread::sleep(POLL);
-        status = read(bootstrap, brokers_min);
     }
-    status
 }
 
 /// Waits until a cluster with this many brokers is healthy. Returns false if `goes_on` has returned
@@ -120,11 +141,13 @@ pub fn wait_until_healthy(
     brokers: usize,
     goes_on: impl FnMut() -> bool,
 ) -> bool {
-    wait(bootstrap, brokers, u32::MAX, goes_on).is_ok_and(|status| status.is_healthy)
+    let demands = Demands { brokers_min: brokers, all_are_reached: false };
+    wait(bootstrap, demands, u32::MAX, goes_on).is_ok_and(|status| status.is_healthy)
 }
 
 pub fn run(bootstrap: &BootstrapServers, args: &StatusArgs) -> Result<ExitCode> {
-    let mut status = wait(bootstrap, args.brokers, args.wait.unwrap_or(0), || true)?;
+    let demands = Demands { brokers_min: args.brokers, all_are_reached: args.wait.is_some() };
+    let mut status = wait(bootstrap, demands, args.wait.unwrap_or(0), || true)?;
     status.warnings.extend(direct::forgotten_throttle(bootstrap, &status));
     say(&if args.json { json(&status) } else { text(&status) });
     Ok(if status.is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })

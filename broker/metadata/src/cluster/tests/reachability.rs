@@ -34,7 +34,9 @@ fn the_controller_hears_at_once_and_the_operator_after_a_while() {
     let problem = reachability.unreachable(11_000, &image, "BROKERS")[0].problem();
     assert!(problem.contains("reached at far:9094: it has timed out."), "{problem}");
 
+    assert_eq!(reachability.reached(&image), [NODE]);
     reachability.answered(PEER, 7);
+    assert_eq!(reachability.reached(&image), [PEER, NODE]);
     assert_eq!(unreached(&reachability, &image), []);
     assert_eq!(reachability.unreachable(60_000, &image, "BROKERS"), []);
 }
