@@ -25,6 +25,9 @@ const OWN: &[&str] = &[
     "write_health",
     "unfit_dirs",
     "shards",
+    "unreachable_brokers",
+    "reached_brokers",
+    "is_audited",
     "shard",
     "scram_user",
     "problems",
@@ -100,7 +103,9 @@ fn api_versions_agrees() {
 
 #[test]
 fn envelope_agrees() {
-    check::<envelope::EnvelopeRequest, theirs::EnvelopeRequest>(0);
+    check_with::<envelope::EnvelopeRequest, theirs::EnvelopeRequest>(0, |request| {
+        request.is_audited = false;
+    });
     let without_own_field = |it: &mut envelope::EnvelopeResponse| it.metadata_offset = -1;
     check_with::<_, theirs::EnvelopeResponse>(0, without_own_field);
 }
@@ -216,6 +221,8 @@ fn describe_log_dirs_agrees() {
         (it.write_health, it.problems, it.warnings) = Default::default();
         it.unfit_dirs.clear();
         it.shards.clear();
+        it.unreachable_brokers.clear();
+        it.reached_brokers.clear();
     };
     // The oracle's schemas end at 4; version 5 is in `golden`.
     for version in 1..=4 {
