@@ -35,7 +35,7 @@ use super::Components;
 use crate::context::Context;
 use crate::logs::lifecycle::LogManager;
 use crate::message::BusMessage;
-use crate::message::handover::{HandoverMessage, ShardMove};
+use crate::message::handover::{HandedLog, HandoverMessage, ShardMove};
 
 /// How long the old owner waits for the other shards and for its disk, before it gives up.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -173,10 +173,11 @@ impl Components {
             HandoverMessage::Released(log) => {
                 post(cx, self.handover.current().0.to, HandoverMessage::TakeOver(log));
             }
-            HandoverMessage::TakeOver(mut log) => {
-                let partition = self.handover.current().0.partition;
-                log.refusals.transfer(partition, &mut self.produces.order);
-                LogManager::take_over(cx, partition, *log);
+            HandoverMessage::TakeOver(log) => {
+                let HandedLog { replica, fences, mut refusals } = *log;
+                refusals.transfer(replica.topic_partition, &mut self.produces.order);
+                let log_key = LogManager::take_over(cx, replica, fences);
+                self.flushes.adopt(cx, log_key);
                 cx.counters.balance.moves += 1;
                 post(cx, ShardId::FIRST, HandoverMessage::Ended);
             }

@@ -108,7 +108,8 @@ pub fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
     cx.logs.review();
     let mut total = cx.logs.index_bytes;
     if total > budget {
-        let mut logs: Vec<_> = partitions(cx).map(|(log_key, it)| (it.read_at, log_key)).collect();
+        let mut logs: Vec<_> =
+            partitions(cx).map(|(log_key, replica)| (replica.portable.read_at, log_key)).collect();
         logs.sort_unstable();
         for (_, log_key) in logs.into_iter().filter(|(_, log_key)| Some(*log_key) != spared) {
             total -= cx.logs.get_mut(log_key).expect("it is listed").partition.log.evict_indexes();
@@ -123,7 +124,5 @@ pub fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
 
 fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (LogKey, &'a LocalReplica)> {
     let logs = &*cx.logs;
-    logs.keys().filter_map(|log_key| {
-        Some((log_key, logs.get(log_key).filter(|replica| !replica.deleted)?))
-    })
+    logs.keys().filter_map(|log_key| Some((log_key, logs.live(log_key)?)))
 }

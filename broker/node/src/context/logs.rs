@@ -21,6 +21,7 @@ use ringlog_storage::journal::{JournalKind, JournalUsage, LogMut, LogTable};
 use ringlog_storage::{FileId, Log, PrefetchStage};
 
 use crate::context::log_sets::LogSet;
+use crate::context::log_state::{LogMoveStep, LogState};
 use crate::files::read_cache::SegmentKey;
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
@@ -49,21 +50,31 @@ impl CachedLogSummary {
         let log = &replica.partition.log;
         CachedLogSummary {
             is_in_set: LogSet::ALL.map(|set| set.includes(replica)),
-            index_bytes: if replica.deleted { 0 } else { log.index_bytes() },
+            index_bytes: if replica.state.is_removing() { 0 } else { log.index_bytes() },
             unwritten_bytes: log.unwritten_bytes(),
         }
     }
 }
 
-/// The last steps of a log that moves to another directory or shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogMoveStep {
-    /// The log waits until its batches are acknowledged.
-    Settling,
-    /// The log is about to leave the table, and to be closed.
-    Switching,
-    /// The log is about to leave for another shard, and stays open.
-    ChangingShard,
+/// What a shard knows about a log, and what must still be known after a move to another shard.
+#[derive(Debug, Default)]
+pub struct PortableState {
+    /// Whether recovery has missed flushed records, and the partition has had no leader since.
+    pub is_damaged: bool,
+    /// When `flush.ms` demands the next flush, in milliseconds of the steady clock.
+    pub flush_due_ms: Option<i64>,
+    /// When the log was last read from the disk.
+    pub read_at: Option<Instant>,
+}
+
+/// All of a [`LocalReplica`] that goes to another shard.
+pub struct PortableReplica {
+    pub partition: Partition<LogMemory>,
+    pub topic_partition: TopicPartition,
+    pub dir: DirIndex,
+    /// The handles of the open segments. The new shard counts them against its own limit.
+    pub files: Vec<(FileId, File)>,
+    pub portable: PortableState,
 }
 
 /// A partition and the handles of its open segments.
@@ -75,6 +86,10 @@ pub struct LocalReplica {
     /// The log directory.
     pub dir: DirIndex,
     pub files: Vec<(FileId, SegmentFile)>,
+    /// Whether the log serves, moves, has failed or is being removed.
+    pub state: LogState,
+    /// What the log takes along to another shard. The fields below stay behind.
+    pub portable: PortableState,
     /// Whether the log is marked for the commit at the end of the turn.
     is_dirty: bool,
     /// Whether the log waits for the next [`OpenLogs::review`].
@@ -84,29 +99,16 @@ pub struct LocalReplica {
     reviewed: CachedLogSummary,
     /// The log's key in the eviction queue, if it is queued.
     eviction_key: Option<u64>,
-    /// When the log was last read from the disk.
-    pub read_at: Option<Instant>,
     /// Whether the log is queued in the disk scheduler, for each of the three classes of writes.
     pub waits_to_write: [bool; 3],
-    /// Whether the log leaves the table once nothing is in flight. Its directory is removed too,
-    /// unless the log leaves because its topic has become tiered.
-    pub deleted: bool,
-    /// Whether recovery has missed flushed records, and the partition has had no leader since.
-    pub is_damaged: bool,
-    /// When the log failed, in steady-clock milliseconds.
-    pub failed_ms: Option<i64>,
     /// The partition epoch of the metadata last applied.
     pub partition_epoch: i32,
-    /// The traffic counters since the log was opened.
+    /// The traffic counters since the log came to this shard.
     pub counts: TopicCounters,
     /// The log's [work](super::work) since [`OpenLogs::take_work`].
     work: u64,
     /// The log's place in each kind of journal.
     pub journals: [JournalUsage; 2],
-    /// Whether a helper thread writes the records that this failed log has only in a journal.
-    pub is_being_rescued: bool,
-    /// Present during the last steps of a move. Clients' batches wait meanwhile.
-    pub move_step: Option<LogMoveStep>,
     /// The log's part of [`OpenLogs::held_bytes`].
     shard_held_bytes: u64,
     /// The log's part of [`LogDirTotals::held_bytes`], which is 0 if the log has failed.
@@ -118,37 +120,71 @@ pub struct LocalReplica {
 }
 
 impl LocalReplica {
+    /// A serving replica that has no open segment, and is in no table yet.
     pub fn new(
         topic_partition: TopicPartition,
         dir: DirIndex,
         partition: Partition<LogMemory>,
+        portable: PortableState,
     ) -> LocalReplica {
         LocalReplica {
             partition,
             topic_partition,
             dir,
             files: Vec::new(),
+            state: LogState::Serving,
+            portable,
             is_dirty: false,
             is_changed: true,
             is_checked: Cell::new(false),
             reviewed: CachedLogSummary::default(),
             eviction_key: None,
-            read_at: None,
             waits_to_write: [false; 3],
-            deleted: false,
-            is_damaged: false,
-            failed_ms: None,
             partition_epoch: -1,
             counts: TopicCounters::default(),
             work: 0,
             journals: Default::default(),
-            is_being_rescued: false,
-            move_step: None,
             shard_held_bytes: 0,
             dir_held_bytes: 0,
             producers_counted: 0,
             reported: CheckpointedOffsets::default(),
         }
+    }
+
+    /// Takes a replica apart for its move to another shard. It has left its table, and its
+    /// segments have all its records.
+    pub fn into_portable(self) -> PortableReplica {
+        // Do not write `..` here. Whoever adds a field has to say why it can stay behind, or else
+        // has to put it into `PortableState`.
+        let LocalReplica {
+            partition,
+            topic_partition,
+            dir,
+            files,
+            portable,
+            // The move has ended when the new shard has the log.
+            state: _,
+            // These are the log's entries in this shard's table, queues and journals.
+            is_dirty: _,
+            is_changed: _,
+            is_checked: _,
+            reviewed: _,
+            eviction_key: _,
+            waits_to_write: _,
+            journals: _,
+            // These are the log's parts of this shard's sums. The new shard counts anew.
+            shard_held_bytes: _,
+            dir_held_bytes: _,
+            producers_counted: _,
+            work: _,
+            // This shard has added them to its own counters, which must not fall.
+            counts: _,
+            // The new shard reads the epoch in its metadata, and reports the offsets once more.
+            partition_epoch: _,
+            reported: _,
+        } = self;
+        let files = files.into_iter().map(|(id, file)| (id, file.handle)).collect();
+        PortableReplica { partition, topic_partition, dir, files, portable }
     }
 
     /// The partition's offsets for the checkpoint files. The caller sends them to shard 0.
@@ -183,25 +219,23 @@ impl LocalReplica {
             && partition.saved_log_start < partition.requested_log_start()
     }
 
-    /// Whether the log is about to leave the table for the last step of its move.
-    pub fn is_switching(&self) -> bool {
-        matches!(self.move_step, Some(LogMoveStep::Switching | LogMoveStep::ChangingShard))
-    }
-
     /// Whether a switching log has stored all that its move needs. Closing a log writes the rest,
     /// but another shard cannot take over any chunk.
     pub fn has_stored_for_move(&self) -> bool {
         let log = &self.partition.log;
-        match self.move_step {
-            Some(LogMoveStep::Switching) => !log.needs_journal(),
-            Some(LogMoveStep::ChangingShard) => !log.needs_journal() && log.held_bytes() == 0,
-            Some(LogMoveStep::Settling) | None => false,
+        let LogState::Moving(step) = self.state else { return false };
+        match step {
+            LogMoveStep::Settling => false,
+            LogMoveStep::Switching => !log.needs_journal(),
+            LogMoveStep::ChangingShard => !log.needs_journal() && log.held_bytes() == 0,
         }
     }
 
     /// Whether the log leaves the table as soon as its segments have all records.
     pub fn is_leaving(&self) -> bool {
-        self.deleted || self.is_switching() || self.partition.requested_truncation().is_some()
+        self.state.is_removing()
+            || self.state.is_switching()
+            || self.partition.requested_truncation().is_some()
     }
 
     /// Whether this follower copies records that its leader has acknowledged without it.
@@ -213,6 +247,7 @@ impl LocalReplica {
     fn check_invariants(&self) {
         let log = &self.partition.log;
         self.partition.check_invariants();
+        assert!(log.is_failed() || !self.state.has_failed(), "a log does not recover in place");
         if !self.is_dirty {
             // While the flushed journal copies records that are already written, their chunks
             // cannot be evicted. They are counted only when the journal's flush wakes the log.
@@ -309,6 +344,18 @@ impl OpenLogs {
         self.replicas.get(log_key)
     }
 
+    /// The log `log_key`, unless it has left or is being removed.
+    #[inline]
+    pub fn live(&self, log_key: LogKey) -> Option<&LocalReplica> {
+        self.get(log_key).filter(|replica| !replica.state.is_removing())
+    }
+
+    /// Like [`OpenLogs::live`], for a change.
+    #[inline]
+    pub fn live_mut(&mut self, log_key: LogKey) -> Option<&mut LocalReplica> {
+        self.get_mut(log_key).filter(|replica| !replica.state.is_removing())
+    }
+
     pub fn get_mut(&mut self, log_key: LogKey) -> Option<&mut LocalReplica> {
         let replica = self.replicas.get_mut(log_key)?;
         replica.is_checked.set(false);
@@ -352,10 +399,9 @@ impl OpenLogs {
         }
     }
 
-    /// The logs that were in a set at the last review, and are not deleted.
+    /// The logs that were in a set at the last review, and are not being removed.
     pub fn reviewed_in(&self, set: LogSet) -> impl Iterator<Item = &LocalReplica> {
-        let members = self.sets[set as usize].iter().filter_map(|log_key| self.get(*log_key));
-        members.filter(|replica| !replica.deleted)
+        self.sets[set as usize].iter().filter_map(|log_key| self.live(*log_key))
     }
 
     /// The logs that are in a set now, in the order of their keys.

@@ -5,6 +5,7 @@
 pub mod caches;
 pub mod disk;
 pub mod log_sets;
+pub mod log_state;
 pub mod logs;
 pub mod outbox;
 pub mod prefetch;

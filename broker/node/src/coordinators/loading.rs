@@ -70,7 +70,10 @@ impl Coordinators {
     pub(super) fn load(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(replica) = cx.logs.get(log_key) else { return };
         let Some(kind) = CoordinatorKind::of_topic(&replica.partition.topic.name) else { return };
-        if replica.deleted || !replica.partition.is_leader() || replica.partition.log.is_failed() {
+        if replica.state.is_removing()
+            || !replica.partition.is_leader()
+            || replica.partition.log.is_failed()
+        {
             return;
         }
         let topic_partition = replica.topic_partition;

@@ -58,7 +58,7 @@ impl DiskReader {
         let Some(read) = self.share(cx, read) else { return };
         cx.disk.read_at = Some(cx.reactor.now());
         if let Some(replica) = cx.logs.get_mut(read.log_key) {
-            replica.read_at = cx.disk.read_at;
+            replica.portable.read_at = cx.disk.read_at;
         }
         match &read.plan {
             ReadPlan::Disk(plan)

@@ -140,7 +140,7 @@ impl DiskWriter {
             return false;
         }
         // A deleted log leaves once it is quiet, and need not write its backlog first.
-        if replica.deleted && replica.partition.log.ops_in_flight() > 0 {
+        if replica.state.is_removing() && replica.partition.log.ops_in_flight() > 0 {
             return false;
         }
         let mut ops = std::mem::take(&mut self.ops);
@@ -447,7 +447,7 @@ impl DiskWriter {
 fn may_buffer(shared: &ProcessState, replica: &LocalReplica) -> bool {
     replica.partition.log.journal_kind() == JournalKind::Cached
         && shared.config.journal_size > 0
-        && !replica.deleted
+        && !replica.state.is_removing()
         && !is_catching_up(replica)
 }
 
@@ -458,7 +458,10 @@ fn is_catching_up(replica: &LocalReplica) -> bool {
 
 /// The class of a log's next writes to the device.
 fn write_class(shared: &ProcessState, replica: &LocalReplica) -> IoClass {
-    if may_buffer(shared, replica) || replica.partition.log.is_write_behind() || replica.deleted {
+    if may_buffer(shared, replica)
+        || replica.partition.log.is_write_behind()
+        || replica.state.is_removing()
+    {
         IoClass::Behind
     } else if replica.is_far_behind() && !replica.is_leaving() {
         IoClass::CatchUp

@@ -97,7 +97,7 @@ impl OffsetCheckpoints {
                 let log_start = replica.partition.log.log_start_offset();
                 unsaved.entry(replica.dir).or_default().push((log_key, log_start));
             }
-            if !replica.deleted && replica.has_unreported_offsets() {
+            if !replica.state.is_removing() && replica.has_unreported_offsets() {
                 ends.push(replica.report_offsets());
             }
         }
@@ -117,7 +117,7 @@ impl OffsetCheckpoints {
     pub fn report_high_watermarks(cx: &mut Context<'_>, log_keys: Vec<LogKey>) {
         let mut ends = Vec::new();
         for log_key in log_keys {
-            if let Some(replica) = cx.logs.get_mut(log_key).filter(|it| !it.deleted)
+            if let Some(replica) = cx.logs.live_mut(log_key)
                 && replica.reported.high_watermark != replica.partition.high_watermark()
             {
                 ends.push(replica.report_offsets());

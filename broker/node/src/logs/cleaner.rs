@@ -382,8 +382,8 @@ fn is_compacted(cx: &Context<'_>, log_key: LogKey) -> bool {
         let log = &replica.partition.log;
         log.config().cleanup.compact
             && !log.is_failed()
-            && !replica.deleted
-            && !replica.is_switching()
+            && !replica.state.is_removing()
+            && !replica.state.is_switching()
             && !cx.log_dir(log_key).is_down()
             && replica.partition.requested_truncation().is_none()
             && !cx.metadata.stopping

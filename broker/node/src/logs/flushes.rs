@@ -1,45 +1,55 @@
 //! Implements `flush.ms`: a log is flushed that long after its first unflushed append.
+//!
+//! Each log has its own [deadline](crate::context::logs::PortableState::flush_due_ms), which goes
+//! with it to another shard. This file keeps only an index of the deadlines.
 
 use std::collections::BTreeSet;
 
 use ringlog_partition::slab::LogKey;
-use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 
-/// The timers of one shard, at most one for each log. Times are steady milliseconds.
+/// The logs of one shard by their deadlines, in milliseconds of the steady clock. The entry of a
+/// log that has left stays until it is due.
 #[derive(Debug, Default)]
-pub struct FlushTimers {
-    by_time: BTreeSet<(i64, LogKey)>,
-    by_log: FxHashMap<LogKey, i64>,
-}
+pub struct FlushTimers(BTreeSet<(i64, LogKey)>);
 
 impl FlushTimers {
     /// Starts the log's timer if it needs one, or shortens it if `flush.ms` was lowered.
-    pub fn after_commit(&mut self, cx: &Context<'_>, log_key: LogKey) {
-        let Some(log) = cx.logs.get(log_key).map(|replica| &replica.partition.log) else { return };
-        let Some(ms) = log.config().flush.ms else { return };
-        let due_ms = cx.reactor.steady_ms().saturating_add(ms);
-        if log.unflushed_messages() > 0 && self.by_log.get(&log_key).is_none_or(|at| due_ms < *at) {
-            if let Some(later) = self.by_log.insert(log_key, due_ms) {
-                self.by_time.remove(&(later, log_key));
-            }
-            self.by_time.insert((due_ms, log_key));
+    pub fn after_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let log = &replica.partition.log;
+        let Some(flush_ms) = log.config().flush.ms else { return };
+        let due_ms = cx.reactor.steady_ms().saturating_add(flush_ms);
+        let deadline = &mut replica.portable.flush_due_ms;
+        if log.unflushed_messages() == 0 || deadline.is_some_and(|running| running <= due_ms) {
+            return;
+        }
+        if let Some(later_ms) = deadline.replace(due_ms) {
+            self.0.remove(&(later_ms, log_key));
+        }
+        self.0.insert((due_ms, log_key));
+    }
+
+    /// Goes on with the timer of a log that has come from another shard.
+    pub fn adopt(&mut self, cx: &Context<'_>, log_key: LogKey) {
+        if let Some(due_ms) = cx.logs.get(log_key).and_then(|log| log.portable.flush_due_ms) {
+            self.0.insert((due_ms, log_key));
         }
     }
 
     /// When [`FlushTimers::step`] has something to do.
     pub fn next_due_ms(&self) -> Option<i64> {
-        self.by_time.first().map(|(due_ms, _)| *due_ms)
+        self.0.first().map(|(due_ms, _)| *due_ms)
     }
 
     /// Requests the flushes that are due.
     pub fn step(&mut self, cx: &mut Context<'_>) {
         while self.next_due_ms().is_some_and(|due_ms| due_ms <= cx.reactor.steady_ms())
-            && let Some((_, log_key)) = self.by_time.pop_first()
+            && let Some((_, log_key)) = self.0.pop_first()
         {
-            self.by_log.remove(&log_key);
             if let Some(replica) = cx.logs.get_mut(log_key) {
+                replica.portable.flush_due_ms = None;
                 replica.partition.log.flush();
                 cx.logs.touch(log_key);
             }

@@ -1,5 +1,5 @@
 //! Opens and removes logs while the shard runs, and reopens those that have failed. This file runs
-//! the steps, and [`ClosedLogs`] decides their order.
+//! the steps. [`LogState`] decides those of an open log, and [`ClosedLogs`] those of a closed one.
 //!
 //! Invariant: a failed or deleted log is not reopened or removed until all its disk operations have
 //! ended. Other logs are not affected.
@@ -38,7 +38,8 @@ use ringlog_wire::error::ErrorCode;
 use self::moves::LogDirMoves;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
-use crate::context::logs::{LocalReplica, LogMoveStep};
+use crate::context::log_state::{FailedLogAction, LogDeparture, LogFacts, LogState};
+use crate::context::logs::{LocalReplica, PortableState};
 use crate::context::shared::ClosedLog;
 use crate::logs::outages::DiskOutages;
 use crate::memory::pool::{LogMemory, PoolMemory};
@@ -163,7 +164,7 @@ impl LogManager {
     ) -> Result<(), AppendError> {
         // A power cut may tear or take whatever was not flushed, so that is no damage.
         let is_synced = log.config().durability == Durability::Synced;
-        let is_damaged =
+        let has_lost_records =
             report.lost_below_recovery_point || is_synced && log.end_offset() < high_watermark;
         // The settings may have changed while the log was being opened.
         let (rules, config) = cx.metadata.settings_of(&name.name);
@@ -184,11 +185,12 @@ impl LogManager {
         if let Some(leader) = self.closed[dir].forget(topic_partition) {
             partition.resume(leader);
         }
-        let mut replica = LocalReplica::new(topic_partition, dir, partition);
         // The report of a stranded log does not say whether its journal was intact.
-        replica.is_damaged =
-            cx.disk.dirs[dir].fences.stranded.remove(&topic_partition).is_some() || is_damaged;
-        replica.is_damaged |= self.suspects.remove(&topic_partition);
+        let was_stranded = cx.disk.dirs[dir].fences.stranded.remove(&topic_partition).is_some();
+        let is_suspect = self.suspects.remove(&topic_partition);
+        let is_damaged = has_lost_records || was_stranded || is_suspect;
+        let portable = PortableState { is_damaged, ..PortableState::default() };
+        let replica = LocalReplica::new(topic_partition, dir, partition, portable);
         let log_key = cx.logs.insert(replica);
         cx.reserve_descriptors(cx.logs.len());
         lead_or_follow(cx, log_key);
@@ -324,46 +326,57 @@ impl LogManager {
         self.open_next(cx, dir);
     }
 
-    /// After a commit, reports a failed log or removes a deleted one.
+    /// After a commit: reports a log that has failed, and takes out a log whose time has come.
     pub fn after_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let now_ms = cx.reactor.steady_ms();
-        let Some(replica) = cx.logs.get_mut(log_key) else { return };
-        if replica.partition.log.ops_in_flight() == 0 && replica.partition.log.is_failed() {
-            replica.files.clear();
+        let Some(replica) = cx.logs.get(log_key) else { return };
+        let partition = &replica.partition;
+        if partition.log.is_failed() {
+            self.note_failure(cx, log_key);
+        } else if replica.state == LogState::Serving && partition.requested_truncation().is_none() {
+            // Nearly every commit ends here, and need not gather the facts.
+            return;
         }
-        if let (Some(&failure), None) = (replica.partition.log.failure(), replica.failed_ms) {
-            replica.failed_ms = Some(now_ms);
-            let topic_partition = replica.topic_partition;
-            self.outages.went_offline(
-                cx,
-                topic_partition,
-                OfflineCause::of_failure(&failure),
-                &failure,
-            );
-            cx.emit(ShardEvent::LogFailed(log_key));
-            cx.emit(ShardEvent::Resigned(log_key));
-        }
-        let Some(replica) = cx.logs.get_mut(log_key) else { return };
-        let log = &replica.partition.log;
-        let dir = replica.dir;
-        match replica.partition.requested_truncation() {
-            _ if !replica.partition.is_quiet() || replica.is_being_rescued => {}
-            _ if replica.deleted && !self.closed[dir].is_withheld(replica.topic_partition) => {
-                self.remove_log(cx, log_key)
-            }
-            _ if log.needs_journal() && replica.deleted && log.is_failed() => {
-                cx.disk.dirs[dir].fences.stranded.insert(replica.topic_partition, None);
+        let replica = cx.logs.get(log_key).expect("a failure does not take a log out");
+        match replica.state.departure(self.facts(cx, replica)) {
+            None => {}
+            Some(LogDeparture::Remove) => self.remove_log(cx, log_key),
+            Some(LogDeparture::Strand) => {
+                cx.disk.dirs[replica.dir].fences.stranded.insert(replica.topic_partition, None);
                 self.remove_log(cx, log_key);
             }
-            _ if log.needs_journal() => {}
-            _ if replica.deleted => self.remove_log(cx, log_key),
-            _ if log.is_failed() || cx.metadata.stopping => {}
-            Some(truncation) => self.truncate(cx, log_key, truncation),
-            None if replica.move_step == Some(LogMoveStep::Switching) => {
-                self.begin_switch(cx, log_key)
-            }
-            None => {}
+            Some(LogDeparture::Truncate(truncation)) => self.truncate(cx, log_key, truncation),
+            Some(LogDeparture::SwitchDirectory) => self.begin_switch(cx, log_key),
         }
+    }
+
+    fn facts(&self, cx: &Context<'_>, replica: &LocalReplica) -> LogFacts {
+        LogFacts {
+            is_quiet: replica.partition.is_quiet(),
+            needs_journal: replica.partition.log.needs_journal(),
+            keeps_files: self.closed[replica.dir].is_withheld(replica.topic_partition),
+            truncation: replica.partition.requested_truncation(),
+            is_stopping: cx.metadata.stopping,
+        }
+    }
+
+    /// Closes the files of a failed log when it can. The first call also takes the log offline.
+    fn note_failure(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let now_ms = cx.reactor.steady_ms();
+        let replica = cx.logs.get_mut(log_key).expect("the log was just committed");
+        let log = &replica.partition.log;
+        let failure = *log.failure().expect("the log has failed");
+        if log.ops_in_flight() == 0 {
+            replica.files.clear();
+        }
+        if replica.state.has_failed() {
+            return;
+        }
+        replica.state.fail(now_ms);
+        let topic_partition = replica.topic_partition;
+        let cause = OfflineCause::of_failure(&failure);
+        self.outages.went_offline(cx, topic_partition, cause, &failure);
+        cx.emit(ShardEvent::LogFailed(log_key));
+        cx.emit(ShardEvent::Resigned(log_key));
     }
 
     /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
@@ -427,23 +440,15 @@ impl LogManager {
     /// Reopens logs that failed at least `REOPEN_AFTER_MS` ago and have no operation in flight.
     /// The records that such a log has only in a journal are written first.
     fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
-        let before = cx.reactor.steady_ms() - REOPEN_AFTER_MS;
-        let due = |replica: &LocalReplica| {
-            replica.failed_ms.is_some_and(|at| at <= before)
-                && replica.partition.may_reopen()
-                && !replica.is_being_rescued
-        };
         for log_key in cx.logs.in_set(LogSet::Failed) {
-            let Some(replica) = cx.logs.get_mut(log_key).filter(|it| due(it)) else { continue };
-            if !replica.partition.log.needs_journal() {
-                self.reopen(cx, log_key);
-            } else if !cx.metadata.stopping {
-                replica.is_being_rescued = true;
-                let rescue = replica.partition.log.rescue();
-                let dir = replica.dir;
-                let mut disk = cx.shared.dirs.open[dir].blocking();
-                let job = move || JobCompletion::Rescued(log_key, rescue.run(&mut disk));
-                cx.spawn(dir, JobQueue::Unordered, job);
+            let Some(replica) = cx.logs.get(log_key) else { continue };
+            if !replica.partition.may_reopen() {
+                continue;
+            }
+            match replica.state.after_failure(cx.reactor.steady_ms(), &self.facts(cx, replica)) {
+                FailedLogAction::Wait => {}
+                FailedLogAction::Rescue => begin_rescue(cx, log_key),
+                FailedLogAction::Reopen => self.reopen(cx, log_key),
             }
         }
         for dir in DirIndex::all(self.closed.len()) {
@@ -456,7 +461,7 @@ impl LogManager {
     }
 
     fn reopen(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        if cx.logs.get(log_key).is_some_and(|it| !it.deleted)
+        if cx.logs.live(log_key).is_some()
             && let Some(replica) = take_out(cx, log_key, ErrorCode::KafkaStorageError)
         {
             self.closed[replica.dir].reopen(replica.topic_partition, replica.partition);
@@ -472,7 +477,7 @@ impl LogManager {
     ) {
         cx.logs.touch(log_key);
         let replica = cx.logs.get_mut(log_key).expect("a log stays while it is rescued");
-        replica.is_being_rescued = false;
+        replica.state.set_rescue(false);
         let Some(flush) = flush else { return };
         replica.partition.log.rescued(flush);
         if flush.is_ok() && replica.partition.may_reopen() && !cx.metadata.stopping {
@@ -562,7 +567,7 @@ impl LogManager {
             }
         };
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
-        replica.deleted = true;
+        replica.state.begin_removal();
         self.closed[dir].begin_removal(topic_partition, topic);
         let mut advanced = PartitionProgress::default();
         replica.partition.fail(code, &mut advanced);
@@ -624,6 +629,17 @@ impl LogManager {
         };
         self.closed.iter_mut().flat_map(ClosedLogs::take_unreported).filter_map(end).collect()
     }
+}
+
+/// Has a helper thread write the records that a failed log has only in a journal.
+fn begin_rescue(cx: &mut Context<'_>, log_key: LogKey) {
+    let replica = cx.logs.get_mut(log_key).expect("the log was just looked at");
+    replica.state.set_rescue(true);
+    let rescue = replica.partition.log.rescue();
+    let dir = replica.dir;
+    let mut disk = cx.shared.dirs.open[dir].blocking();
+    let job = move || JobCompletion::Rescued(log_key, rescue.run(&mut disk));
+    cx.spawn(dir, JobQueue::Unordered, job);
 }
 
 fn remove_dir(
@@ -748,9 +764,10 @@ fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
         cx.counters.replication.isr_shrinks += u64::from(metadata.isr.len() < in_sync_before);
         cx.counters.replication.isr_expands += u64::from(metadata.isr.len() > in_sync_before);
     }
-    replica.is_damaged &= metadata.leader == NO_LEADER;
+    replica.portable.is_damaged &= metadata.leader == NO_LEADER;
     if metadata.leader == NO_LEADER && metadata.replicas.len() > 1 {
-        cx.shared.cluster.post(MembershipMessage::LogEnd(partition.log_end(replica.is_damaged)));
+        let log_end = partition.log_end(replica.portable.is_damaged);
+        cx.shared.cluster.post(MembershipMessage::LogEnd(log_end));
     }
     let is_tiered = partition.tier.is_some();
     // A leader that resumes with a reopened log has lost its coordinator.

@@ -155,7 +155,7 @@ impl RetentionChecks {
 
 /// Applies retention to one log, and returns how many segments have expired.
 fn check_log(cx: &mut Context<'_>, log_key: LogKey) -> u64 {
-    let Some(replica) = cx.logs.get_mut(log_key).filter(|replica| !replica.deleted) else {
+    let Some(replica) = cx.logs.live_mut(log_key) else {
         return 0;
     };
     let mut advanced = PartitionProgress::default();

@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use ringlog_ids::{DirIndex, ShardId};
+use ringlog_ids::ShardId;
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_partition::refused::ProducerOrder;
-use ringlog_partition::replica::Partition;
-use ringlog_shard::fs::File;
-use ringlog_storage::FileId;
 use ringlog_storage::journal::JournalFences;
 
-use crate::memory::pool::LogMemory;
+use crate::context::logs::PortableReplica;
 
 /// One attempt to move a partition.
 #[derive(Clone, Copy, Debug)]
@@ -24,12 +21,10 @@ pub struct ShardMove {
 
 /// An open log between two shards. It has no chunk, and no operation in flight.
 pub struct HandedLog {
-    pub partition: Partition<LogMemory>,
-    pub dir: DirIndex,
-    pub files: Vec<(FileId, File)>,
-    pub is_damaged: bool,
+    pub replica: PortableReplica,
     /// By log directory, because the log may have been in others.
     pub fences: Vec<JournalFences>,
+    /// The batches that the old shard has refused, which no later batch may overtake.
     pub refusals: ProducerOrder,
 }
 

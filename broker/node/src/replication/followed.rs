@@ -18,7 +18,7 @@ use ringlog_storage::{AppendError, BLOCK_BYTES};
 use ringlog_wire::batch::BatchHeader;
 use rustc_hash::FxHashMap;
 
-use crate::context::logs::LogMoveStep;
+use crate::context::log_state::{LogMoveStep, LogState};
 use crate::context::{Context, work};
 use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
 use crate::message::event::ShardEvent;
@@ -129,7 +129,7 @@ impl FollowedPartitions {
         // A log that changes its shard must catch up with its own appends first.
         let replica = cx.logs.get(log_key)?;
         let partition = &replica.partition;
-        let stays = replica.move_step != Some(LogMoveStep::ChangingShard);
+        let stays = replica.state != LogState::Moving(LogMoveStep::ChangingShard);
         (stays && partition.followed() == Some(self.leader)).then_some((log_key, partition))
     }
 

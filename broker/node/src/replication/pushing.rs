@@ -140,8 +140,7 @@ impl PushSender {
                 cx.emit(ShardEvent::Verify(log_key));
             }
             let replica = log_key.and_then(|log_key| {
-                let local_replica =
-                    cx.logs.get_mut(log_key).filter(|local_replica| !local_replica.deleted);
+                let local_replica = cx.logs.live_mut(log_key);
                 Ok((log_key, &mut local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
             });
             let broker = cx.metadata.image.brokers.get(&report.terms.node_id);
@@ -230,7 +229,7 @@ impl PushSender {
             if cx.metadata.stopping {
                 continue;
             }
-            let partition = cx.logs.get(log_key).filter(|it| !it.deleted).map(|it| &it.partition);
+            let partition = cx.logs.live(log_key).map(|it| &it.partition);
             let now_ms = cx.reactor.steady_ms();
             let step = self.pusher.step(now_ms, link, stream, partition, is_urgent);
             match step {
@@ -314,8 +313,7 @@ impl PushSender {
     ) {
         let read = slices.as_ref().map_err(|code| *code);
         let read = read.map(|slices| BatchRun::of(slices.iter().map(|slice| &slice[..])));
-        let partition =
-            cx.logs.get_mut(log_key).filter(|it| !it.deleted).map(|it| &mut it.partition);
+        let partition = cx.logs.live_mut(log_key).map(|it| &mut it.partition);
         match self.pusher.read_done(cx.reactor.steady_ms(), link, stream, partition, read) {
             Some(push @ LeaderPush::Records { bytes, .. }) => {
                 cx.counters.replication.bytes_out += u64::from(bytes);

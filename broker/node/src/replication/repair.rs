@@ -102,7 +102,7 @@ pub struct LogRepairs {
 
 /// The log `log_key`, if it is in service and its partition has other replicas.
 fn repairable<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Log<LogMemory>> {
-    let replica = cx.logs.get(log_key).filter(|it| !it.deleted && !cx.metadata.stopping)?;
+    let replica = cx.logs.live(log_key).filter(|_| !cx.metadata.stopping)?;
     let replicas = &cx
         .metadata
         .image

@@ -78,7 +78,7 @@ impl LagChecks {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.reactor.steady_ms();
         for log_key in cx.logs.in_set(LogSet::AwaitingFollowers) {
-            let Some(replica) = cx.logs.get_mut(log_key).filter(|it| !it.deleted) else { continue };
+            let Some(replica) = cx.logs.live_mut(log_key) else { continue };
             replica.partition.note_skipped_check(self.checked_ms);
             if replica.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
                 cx.logs.touch(log_key);

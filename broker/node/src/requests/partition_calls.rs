@@ -568,7 +568,7 @@ fn replica<'a>(
             return Err(ErrorCode::NotLeaderOrFollower);
         }
     };
-    let local_replica = cx.logs.get_mut(log_key).filter(|local_replica| !local_replica.deleted);
+    let local_replica = cx.logs.live_mut(log_key);
     Ok((log_key, &mut local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
 }
 

@@ -65,6 +65,7 @@ pub use self::crossing::PooledProduceData;
 use self::slow::{CodecAllowance, REQUEST_WORK};
 use self::verify::{PendingVerification, UnverifiedBatch, origin_of};
 use self::waiting::AppendQueues;
+use crate::context::log_state::LogState;
 use crate::context::logs::LocalReplica;
 use crate::context::outbox::ConnectionAction;
 use crate::context::turn_budget::TurnTask;
@@ -284,8 +285,8 @@ fn transient_wait(
     let replica = cx.logs.get(log_key)?;
     let is_moving = match stage {
         // A verification holds only for this opening of the log.
-        BatchStage::Verified(..) => replica.is_switching(),
-        BatchStage::Received | BatchStage::Checked => replica.move_step.is_some(),
+        BatchStage::Verified(..) => replica.state.is_switching(),
+        BatchStage::Received | BatchStage::Checked => matches!(replica.state, LogState::Moving(_)),
     };
     let reason = if is_moving {
         ExhaustedResource::OpenLog
@@ -296,8 +297,9 @@ fn transient_wait(
     } else {
         return None;
     };
-    let is_lasting =
-        replica.deleted || replica.partition.log.is_failed() || cx.log_dir(log_key).is_down();
+    let is_lasting = replica.state.is_removing()
+        || replica.partition.log.is_failed()
+        || cx.log_dir(log_key).is_down();
     // Waiting would not help such a log, so the batch goes on and is refused.
     (!is_lasting).then_some(reason)
 }
@@ -761,8 +763,7 @@ impl PendingProduces {
         }
         let gone =
             || ProduceError::new(ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
-        let replica =
-            cx.logs.get_mut(log_key).filter(|replica| !replica.deleted).ok_or_else(gone)?;
+        let replica = cx.logs.live_mut(log_key).ok_or_else(gone)?;
         let wall_time = cx.reactor.wall_time();
         let context = params.context(&replica.partition.rules, wall_time);
         let batch = match stage {

@@ -86,7 +86,7 @@ pub fn append_marker(
 
 /// The partition `log_key`, if this shard leads it.
 fn led<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Partition<LogMemory>> {
-    let replica = cx.logs.get(log_key).filter(|it| !it.deleted)?;
+    let replica = cx.logs.live(log_key)?;
     replica.partition.is_leader().then_some(&replica.partition)
 }
 

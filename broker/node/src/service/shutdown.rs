@@ -72,11 +72,7 @@ impl Shutdown {
         clients: &ClientConnections,
         components: &mut Components,
     ) {
-        let busy = |log_key: LogKey| {
-            let writes =
-                |it: &LocalReplica| it.waits_to_write.contains(&true) || it.is_being_rescued;
-            cx.logs.get(log_key).is_some_and(|it| writes(it) || !it.partition.is_quiet())
-        };
+        let busy = |log_key: LogKey| cx.logs.get(log_key).is_some_and(has_disk_work);
         let is_settled =
             DirIndex::all(cx.disk.dirs.len()).all(|dir| components.lifecycle.is_settled(dir));
         let is_settled = is_settled && !components.lifecycle.has_unclosed_logs();
@@ -109,4 +105,10 @@ impl Shutdown {
         cx.shared.stopped.lock().expect("no shard panics while it holds this").push(stopped);
         cx.reactor.stop();
     }
+}
+
+fn has_disk_work(replica: &LocalReplica) -> bool {
+    replica.waits_to_write.contains(&true)
+        || replica.state.is_being_rescued()
+        || !replica.partition.is_quiet()
 }

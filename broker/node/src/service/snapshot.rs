@@ -186,11 +186,12 @@ fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
         return Vec::new();
     }
     let replica = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
-    let sizes = replica.filter(|it| is_low[it.dir] && !it.deleted).map(|it| ReplicaSize {
-        dir: it.dir,
-        topic: it.partition.topic.clone(),
-        bytes: it.partition.log.size_bytes(),
-    });
+    let sizes =
+        replica.filter(|it| is_low[it.dir] && !it.state.is_removing()).map(|it| ReplicaSize {
+            dir: it.dir,
+            topic: it.partition.topic.clone(),
+            bytes: it.partition.log.size_bytes(),
+        });
     sizes.collect()
 }
 
@@ -252,7 +253,7 @@ fn walk_logs(
         let Some(replica) = cx.logs.get(log_key) else { continue };
         let partition = &replica.partition;
         cached += partition.log.clean_bytes();
-        if replica.deleted {
+        if replica.state.is_removing() {
             metrics.gone.add(&replica.counts);
             continue;
         }

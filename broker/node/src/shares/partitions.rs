@@ -68,9 +68,7 @@ pub struct SharePartitions {
 /// The log of a partition that this shard leads.
 fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
     match cx.metadata.location(topic_partition) {
-        Some(PartitionLocation::Leader(log_key))
-            if cx.logs.get(log_key).is_some_and(|it| !it.deleted) =>
-        {
+        Some(PartitionLocation::Leader(log_key)) if cx.logs.live(log_key).is_some() => {
             let partition = &cx.logs.get(log_key).expect("it was just found").partition;
             if partition.log.is_failed() {
                 Err(ErrorCode::KafkaStorageError)

@@ -92,7 +92,7 @@ pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
 }
 
 fn tier_in<'a>(cx: &'a mut Context<'_>, log_key: LogKey) -> Option<&'a mut TieringState> {
-    cx.logs.get_mut(log_key).filter(|replica| !replica.deleted)?.partition.tier.as_deref_mut()
+    cx.logs.live_mut(log_key)?.partition.tier.as_deref_mut()
 }
 
 /// Returns `None` until the broker knows that the bucket belongs to its cluster.

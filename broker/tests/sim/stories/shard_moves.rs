@@ -241,3 +241,28 @@ fn a_stop_at_any_moment_of_a_move_is_clean_and_the_shard_is_remembered() {
         assert_eq!(story.consume("orders", 0).await, written);
     });
 }
+
+#[test]
+fn a_move_does_not_restart_the_timer_of_flush_ms() {
+    tell(ALONE, async |story| {
+        story.create_topic("orders", 1, &[1], &[("flush.ms", "4000")]).await;
+        let flushes = async || {
+            let mut sum = 0;
+            for shard in 0..ALONE.shards {
+                let name =
+                    format!(r#"ringlog_disk_operations_total{{shard="{shard}",op="flush"}}"#);
+                sum += story.metric(1, &name).await;
+            }
+            sum
+        };
+        story.produce("orders", "first").await;
+        let due = sim::elapsed() + seconds(4);
+        for shard in [0, 1, 2] {
+            sim::sleep(seconds(1)).await;
+            story.move_to_shard(1, "orders", shard).await;
+        }
+        let before = flushes().await;
+        sim::sleep(due + seconds(1) / 2 - sim::elapsed()).await;
+        assert!(flushes().await > before);
+    });
+}

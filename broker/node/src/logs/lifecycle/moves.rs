@@ -36,7 +36,7 @@ use ringlog_wire::ErrorCode;
 
 use super::{LogManager, REOPEN_AFTER_MS, fence, take_out};
 use crate::context::Context;
-use crate::context::logs::LogMoveStep;
+use crate::context::log_state::LogMoveStep;
 use crate::memory::pool::LogMemory;
 use crate::message::event::ShardEvent;
 use crate::message::{AfterCheckpoint, BusMessage, JobCompletion, LogMovePaths, MoveJob};
@@ -149,7 +149,7 @@ impl LogDirMoves {
             return;
         }
         it.stage = LogMoveStage::Draining;
-        replica.move_step = Some(LogMoveStep::Switching);
+        replica.state.advance_move(LogMoveStep::Switching);
         cx.logs.touch(it.log_key);
     }
 
@@ -259,7 +259,7 @@ impl LogDirMoves {
         }
         if is_last {
             it.stage = LogMoveStage::Settling(cx.reactor.now() + SETTLING_MAX);
-            replica.move_step = Some(LogMoveStep::Settling);
+            replica.state.advance_move(LogMoveStep::Settling);
             return true;
         }
         it.stage = LogMoveStage::Copying;
@@ -323,7 +323,7 @@ impl LogDirMoves {
         };
         cx.shared.dirs.assignments().set_future(topic_partition, None);
         if let Some(replica) = cx.logs.get_mut(log_key) {
-            replica.move_step = None;
+            replica.state.abandon_move();
             cx.logs.touch(log_key);
         }
         // A job that is running does that when it has ended.

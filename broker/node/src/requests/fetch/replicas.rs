@@ -17,7 +17,7 @@ pub(super) fn admit(
     ask: &PartitionFetch,
     requester: FetchRequester,
 ) -> Result<FetchedPartition, ErrorCode> {
-    let replica = cx.logs.get_mut(log_key).filter(|replica| !replica.deleted);
+    let replica = cx.logs.live_mut(log_key);
     let replica = replica.ok_or(ErrorCode::NotLeaderOrFollower)?;
     let partition = &mut replica.partition;
     let mut result = FetchedPartition {
