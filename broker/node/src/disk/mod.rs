@@ -4,6 +4,7 @@
 
 pub mod corruption;
 pub mod journal;
+mod next_write;
 pub mod pool_size;
 pub mod reader;
 pub mod space_monitor;

@@ -2,9 +2,18 @@
 //! to the logs.
 //!
 //! Records go to the device with direct I/O, and logs take turns in the scheduler's queue. If the
-//! volume cannot take them in time, they go into the page cache instead, and their log uses its
-//! turns for the write-back. Linux bounds that backlog by blocking the threads that write it. The
-//! logs of all shards wait for those threads in one line, so an overload slows them evenly.
+//! volume cannot take the records in time, they go into the page cache instead. They are then the
+//! log's *backlog*, and the log uses its turns for their write-back. Linux bounds the backlog by
+//! blocking the helper threads that write it. The logs of all shards wait for those threads in one
+//! line, so an overload slows them evenly. [`super::next_write`] chooses between these ways.
+//!
+//! ```text
+//! commit ──► the scheduler's queue ──► start_commit
+//!   │                                      │
+//!   └───────────────► submit ◄─────────────┘
+//!                       ├──► the ring ─────────► ring_done ──────┐
+//!                       └──► a helper thread ──► blocking_done ──┴──► the log, and its next commit
+//! ```
 //!
 //! Invariant: every operation that a log hands out is completed exactly once. The log regards an
 //! operation that is queued here as in flight.
@@ -16,7 +25,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ringlog_config::IoMode;
 use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
-use ringlog_dirs::log_dirs::FileGrowth;
+use ringlog_dirs::log_dirs::{FileGrowth, LogDir};
 use ringlog_dirs::scheduler::{IoClass, IoTicket};
 use ringlog_ids::DirIndex;
 use ringlog_metrics::log_dirs::saturation_warning;
@@ -33,8 +42,8 @@ use ringlog_storage::{DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOp
 use crate::context::Context;
 use crate::context::disk::{DiskWork, LogOp, QueuedIo};
 use crate::context::logs::LocalReplica;
-use crate::context::shared::ProcessState;
 use crate::context::turn_budget::TurnTask;
+use crate::disk::next_write::{NextWrite, PageCacheReason, WriteFacts};
 use crate::disk::space_monitor::may_preallocate;
 use crate::files::handles::FileJob;
 use crate::files::segment_file::{Lease, SegmentFile, open_segment};
@@ -50,123 +59,151 @@ pub struct DiskWriter {
     opens: VecDeque<(LogKey, DiskOp<LogWrite>)>,
     /// The logs whose write handles are the next candidates for eviction.
     candidates: Vec<LogKey>,
-    /// Jobs that failed for lack of descriptors, with their directories, queues and tokens.
-    /// The next tick retries them.
-    retries: Vec<(DirIndex, JobQueue, u64, FileJob)>,
+    /// Jobs that failed for lack of descriptors. The next tick retries them.
+    retries: Vec<FailedJob>,
     /// Followers whose checkpoint has failed, and that fetch no more until one succeeds.
     checkpoint_retries: Vec<LogKey>,
+}
+
+/// A job for a helper thread that is to be repeated.
+struct FailedJob {
+    dir: DirIndex,
+    queue: JobQueue,
+    /// The key of its operation among those in flight.
+    token: u64,
+    job: FileJob,
+}
+
+/// Which of a log's writes to the device are submitted. Its other operations always are.
+#[derive(Clone, Copy)]
+enum WriteAllowance {
+    /// None, because they wait for the log's turn.
+    Nothing,
+    /// All, without a turn.
+    Unqueued,
+    /// Those of one turn in this class of the scheduler.
+    Turn(IoClass),
+}
+
+impl WriteAllowance {
+    /// About how many bytes a log in the directory `dir` may write.
+    fn bytes(self, dir: &LogDir) -> u64 {
+        match self {
+            WriteAllowance::Nothing => 0,
+            // Producers wait for the last byte too.
+            WriteAllowance::Unqueued | WriteAllowance::Turn(IoClass::Commit) => u64::MAX,
+            // A portion keeps the volume's queue short, and lets the other logs have their turns.
+            WriteAllowance::Turn(_) => dir.condition.load.portion_bytes(),
+        }
+    }
+
+    /// The class and the units with which a write of `bytes` counts in the scheduler. Commits are
+    /// limited by their number, and other writes by their bytes.
+    fn charge(self, bytes: u64) -> (IoClass, usize) {
+        match self {
+            WriteAllowance::Nothing | WriteAllowance::Unqueued => (IoClass::Commit, 0),
+            WriteAllowance::Turn(IoClass::Commit) => (IoClass::Commit, 1),
+            WriteAllowance::Turn(class) => (class, bytes as usize),
+        }
+    }
 }
 
 impl DiskWriter {
     /// Submits a log's pending disk operations, at once or through the scheduler's queue.
     pub fn commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        self.make_way(cx, log_key);
-        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let Some(replica) = cx.logs.get(log_key) else { return };
         let log = &replica.partition.log;
-        let class = write_class(cx.shared, replica);
-        if class != IoClass::Commit || !log.has_writes() {
-            // The wait in the queue can take seconds, so only the writes wait.
-            self.submit(cx, log_key, None, 0);
-        } else if log.awaits_file() || log.ops_in_flight() > 0 {
-            // Producers wait for a new segment's file, and for a busy log that has no journal.
-            self.submit(cx, log_key, None, u64::MAX);
-            return;
+        // After most commits, the journal has the records, and the log collects more of them.
+        let has_nothing_to_write = !log.has_due_records() && !log.has_writes();
+        let next_write = if has_nothing_to_write {
+            NextWrite::Queue
+        } else {
+            write_facts(cx, replica).next_write()
+        };
+        match next_write {
+            NextWrite::Queue => _ = self.submit(cx, log_key, WriteAllowance::Nothing),
+            NextWrite::GroupCommit => {}
+            NextWrite::Direct => {
+                // What the log cannot write yet waits for an operation in flight, and not for a turn.
+                self.submit(cx, log_key, WriteAllowance::Unqueued);
+                return;
+            }
+            NextWrite::DirectIfFree => {
+                // Asking claims a place in the volume's queue, so the answer is not among the facts.
+                let scheduler = &mut cx.disk.dirs[replica.dir].scheduler;
+                if scheduler.is_free(cx.reactor.now(), IoClass::Behind) {
+                    self.submit(cx, log_key, WriteAllowance::Turn(IoClass::Behind));
+                } else {
+                    use_page_cache(cx, log_key);
+                }
+                self.submit(cx, log_key, WriteAllowance::Nothing);
+            }
+            NextWrite::PageCache(_) => {
+                use_page_cache(cx, log_key);
+                self.submit(cx, log_key, WriteAllowance::Nothing);
+            }
         }
-        let Some(replica) = cx.logs.get_mut(log_key) else { return };
-        let log = &replica.partition.log;
-        // A stop flushes the whole volume, which is faster than our write-back.
-        if log.has_writes()
-            && !(cx.metadata.stopping && log.has_backlog())
-            && !std::mem::replace(&mut replica.waits_to_write[class as usize], true)
-        {
-            let request = QueuedIo::Commit(log_key, class);
-            cx.disk.dirs[replica.dir].scheduler.push(cx.reactor.now(), class, request);
-        }
+        queue_for_turn(cx, log_key);
     }
 
-    /// Keeps a log's records from waiting in the scheduler's queue, if somebody waits for them or
-    /// the volume is behind. They go to the device if that is free, and else into the page cache.
-    fn make_way(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(replica) = cx.logs.get_mut(log_key) else { return };
-        if !replica.partition.log.has_due_records() || !may_buffer(cx.shared, replica) {
-            return;
-        }
-        let now = cx.reactor.now();
-        let scheduler = &mut cx.disk.dirs[replica.dir].scheduler;
-        let log = &mut replica.partition.log;
-        let is_awaited = !log.is_write_behind() || log.has_promised_flush();
-        if scheduler.is_behind(now) {
-            log.buffer_writes();
-        } else if is_awaited && !log.has_backlog() && scheduler.is_free(now, IoClass::Behind) {
-            let bytes = cx.log_dir(log_key).condition.load.portion_bytes();
-            self.submit(cx, log_key, Some(IoClass::Behind), bytes);
-        } else if is_awaited {
-            log.buffer_writes();
-        }
-    }
-
-    /// Submits the operations of a log that has waited in the scheduler's queue.
+    /// Submits the operations of a log whose turn in the scheduler's `class` has come.
     pub fn start_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey, class: IoClass) {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
         replica.waits_to_write[class as usize] = false;
-        // On ext4, even the submission of a direct write can block while the volume stands still.
-        if cx.disk.dirs[replica.dir].scheduler.is_behind(cx.reactor.now())
-            && may_buffer(cx.shared, replica)
-        {
-            replica.partition.log.buffer_writes();
+        // The volume may have fallen behind while the log waited. On ext4, even the submission of a
+        // direct write can block while the volume stands still.
+        let replica = cx.logs.get(log_key).expect("the log was just changed");
+        let next_write = write_facts(cx, replica).next_write();
+        if next_write == NextWrite::PageCache(PageCacheReason::VolumeIsBehind) {
+            use_page_cache(cx, log_key);
         }
-        let write_bytes = match class {
-            IoClass::Commit => u64::MAX,
-            _ => cx.shared.dirs.open[replica.dir].condition.load.portion_bytes(),
-        };
-        if self.submit(cx, log_key, Some(class), write_bytes) && class != IoClass::Commit {
-            // The log may have more than its portion.
+        let has_submitted = self.submit(cx, log_key, WriteAllowance::Turn(class));
+        if has_submitted && class != IoClass::Commit {
+            // The log may have more than its portion, and then needs another turn.
             self.commit(cx, log_key);
         }
     }
 
-    /// Submits a log's pending disk operations with about `write_bytes` of records, and returns
-    /// whether there were any. The writes count against the `queue` that the log comes from.
-    fn submit(
-        &mut self,
-        cx: &mut Context<'_>,
-        log_key: LogKey,
-        queue: Option<IoClass>,
-        write_bytes: u64,
-    ) -> bool {
+    /// Submits a log's pending disk operations, and returns whether there were any.
+    fn submit(&mut self, cx: &mut Context<'_>, log_key: LogKey, allowance: WriteAllowance) -> bool {
         let Some(replica) = cx.logs.get_mut(log_key) else { return false };
-        // A busy log would never be quiet enough to be moved.
+        // A log that kept starting operations would never be quiet enough to be moved.
         if replica.has_stored_for_move() && !cx.metadata.stopping {
             return false;
         }
-        // A deleted log leaves once it is quiet, and need not write its backlog first.
+        // A log that is being removed leaves once it is quiet, and need not write its backlog.
         if replica.state.is_removing() && replica.partition.log.ops_in_flight() > 0 {
             return false;
         }
+        let write_bytes = allowance.bytes(&cx.shared.dirs.open[replica.dir]);
         let mut ops = std::mem::take(&mut self.ops);
         replica.partition.log.take_ops_within(write_bytes, &mut ops);
         let has_ops = !ops.is_empty();
         for op in ops.drain(..) {
-            let may_open = || self.opens.is_empty() && cx.disk.handles.has_capacity();
-            match op.kind {
-                DiskOpKind::Create { .. } if !may_open() => self.opens.push_back((log_key, op)),
-                _ => self.submit_op(cx, log_key, op, queue),
+            // Segments get their descriptors in the order in which they have asked.
+            let waits_for_descriptor = matches!(op.kind, DiskOpKind::Create { .. })
+                && (!self.opens.is_empty() || !cx.disk.handles.has_capacity());
+            if waits_for_descriptor {
+                self.opens.push_back((log_key, op));
+            } else {
+                self.submit_op(cx, log_key, op, allowance);
             }
         }
         self.ops = ops;
         has_ops
     }
 
-    /// Submits one operation of a log.
+    /// Registers one operation of a log with the metrics and the scheduler, and starts it.
     fn submit_op(
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
         mut op: DiskOp<LogWrite>,
-        queue: Option<IoClass>,
+        allowance: WriteAllowance,
     ) {
         let dir = cx.logs.dir_of(log_key);
         let growth = cx.log_dir(log_key).growth;
+        // Preallocation only saves time, so the log is told that it has succeeded if it is left out.
         let preallocates = growth != FileGrowth::ByWrites && may_preallocate(cx, log_key, &op);
         if !preallocates {
             match &mut op.kind {
@@ -177,17 +214,14 @@ impl DiskWriter {
         }
         let now = cx.reactor.read_clock();
         let begun = cx.counters.disk_begun(kind_of(&op.kind), now);
-        // Only writes count in the scheduler. Its `begin` explains the units.
         let bytes = bytes_of(&op.kind);
-        let charge = match queue {
-            _ if !matches!(op.kind, DiskOpKind::Write { .. } | DiskOpKind::WriteBack { .. }) => {
-                None
-            }
-            Some(class @ (IoClass::Behind | IoClass::CatchUp)) => Some((class, bytes as usize)),
-            _ => Some((IoClass::Commit, usize::from(queue.is_some()))),
-        };
-        let scheduler = &mut cx.disk.dirs[dir].scheduler;
-        let ticket = charge.map(|(class, units)| scheduler.begin(now, class, units));
+        // The scheduler guards the device, so a write into the page cache does not count there.
+        let is_for_device =
+            matches!(op.kind, DiskOpKind::Write { .. } | DiskOpKind::WriteBack { .. });
+        let ticket = is_for_device.then(|| {
+            let (class, units) = allowance.charge(bytes);
+            cx.disk.dirs[dir].scheduler.begin(now, class, units)
+        });
         let work = DiskWork::Log(LogOp { log_key, id: op.id, file: op.file, begun, bytes, ticket });
         let token = cx.disk.in_flight.insert(work).to_u64();
         self.start_op(cx, log_key, op, token);
@@ -281,6 +315,7 @@ impl DiskWriter {
     pub fn ring_done(&mut self, cx: &mut Context<'_>, op: LogOp, result: io::Result<u32>) {
         let LogOp { log_key, id, begun, ticket, .. } = op;
         note_end(cx, begun, ticket, result.as_ref().ok().copied().map(u64::from));
+        // The watchdog takes a completed flush or direct write as proof that the device works.
         if result.is_ok()
             && let Some(replica) = cx.logs.get(log_key)
         {
@@ -326,7 +361,7 @@ impl DiskWriter {
                 ResponsibleParty::Broker,
                 &"the files of its partitions",
             );
-            self.retries.push((dir, queue, token, job));
+            self.retries.push(FailedJob { dir, queue, token, job });
             return;
         }
         let work = cx.disk.in_flight.remove(DiskWorkKey::from_u64(token));
@@ -356,6 +391,8 @@ impl DiskWriter {
         if error.is_some() && log.awaits_checkpoint() {
             self.checkpoint_retries.push(log_key);
         }
+        // The log fails after an error that concerns its records. It survives one in a checkpoint,
+        // which is only repeated, so nobody else reports that error.
         if let Some(error) = error
             && !log.is_failed()
             && error.kind != DiskErrorKind::NotFound
@@ -376,7 +413,7 @@ impl DiskWriter {
         while !self.opens.is_empty() {
             if cx.disk.handles.has_capacity() {
                 let (log_key, op) = self.opens.pop_front().expect("the queue is not empty");
-                self.submit_op(cx, log_key, op, None);
+                self.submit_op(cx, log_key, op, WriteAllowance::Nothing);
             } else if cx.turn.try_spend(TurnTask::HandleEvictions) {
                 self.evict_write_handle(cx);
             } else {
@@ -387,9 +424,9 @@ impl DiskWriter {
 
     fn evict_write_handle(&mut self, cx: &mut Context<'_>) {
         if self.candidates.is_empty() {
-            let is_open =
-                |log_key: &LogKey| cx.logs.get(*log_key).is_some_and(|it| !it.files.is_empty());
-            self.candidates = cx.logs.keys().filter(is_open).collect();
+            self.candidates.extend(cx.logs.keys().filter(|log_key| {
+                cx.logs.get(*log_key).is_some_and(|replica| !replica.files.is_empty())
+            }));
         }
         let Some(log_key) = self.candidates.pop() else { return };
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
@@ -416,6 +453,8 @@ impl DiskWriter {
             if state.scheduler.tick() && !cx.shared.status.lock().cpu_limit.is_throttled {
                 tracing::warn!("{}", saturation_warning(&dir.path));
             }
+            // A log that waits in the queue gets no commit, so it would not notice that the volume
+            // has fallen behind. The commit moves its records to the page cache, which frees memory.
             let mut backlog_bytes = 0;
             for request in state.scheduler.queued(IoClass::Behind) {
                 if let QueuedIo::Commit(log_key, _) = *request
@@ -425,12 +464,13 @@ impl DiskWriter {
                     cx.logs.touch(log_key);
                 }
             }
+            // All shards add their changes to one sum. A fall wraps around, and so subtracts.
             let before = std::mem::replace(&mut state.backlog_bytes, backlog_bytes);
             dir.condition.backlog_bytes.fetch_add(backlog_bytes.wrapping_sub(before), Relaxed);
         }
         cx.reserve_descriptors(cx.logs.len());
         cx.disk.handles.expire_readers(cx.reactor.now(), !self.retries.is_empty());
-        for (dir, queue, token, job) in self.retries.drain(..) {
+        for FailedJob { dir, queue, token, job } in self.retries.drain(..) {
             spawn_job_on(cx, dir, queue, token, job);
         }
         for log_key in self.checkpoint_retries.drain(..) {
@@ -442,31 +482,45 @@ impl DiskWriter {
     }
 }
 
-/// Whether a log may write through the page cache. With `synced` or without a journal, the operator
-/// has asked for acknowledgements that wait for the disk.
-fn may_buffer(shared: &ProcessState, replica: &LocalReplica) -> bool {
-    replica.partition.log.journal_kind() == JournalKind::Cached
-        && shared.config.journal_size > 0
-        && !replica.state.is_removing()
-        && !is_catching_up(replica)
+fn write_facts(cx: &Context<'_>, replica: &LocalReplica) -> WriteFacts {
+    let log = &replica.partition.log;
+    let has_journal = cx.shared.config.journal_size > 0;
+    WriteFacts {
+        has_due_records: log.has_due_records(),
+        has_writes: log.has_writes(),
+        has_backlog: log.has_backlog(),
+        is_busy: log.awaits_file() || log.ops_in_flight() > 0,
+        is_journaled: log.is_write_behind(),
+        has_promised_flush: log.has_promised_flush(),
+        needs_journal: log.needs_journal(),
+        is_catching_up: replica.is_far_behind() && !replica.is_leaving(),
+        is_removing: replica.state.is_removing(),
+        is_page_cache_allowed: has_journal && log.journal_kind() == JournalKind::Cached,
+        is_volume_behind: cx.disk.dirs[replica.dir].scheduler.is_behind(cx.reactor.now()),
+    }
 }
 
-/// Whether only the replica itself waits for its next writes.
-fn is_catching_up(replica: &LocalReplica) -> bool {
-    replica.is_far_behind() && !replica.is_leaving() && !replica.partition.log.needs_journal()
+/// Has the log's next operations put its due records into the page cache.
+fn use_page_cache(cx: &mut Context<'_>, log_key: LogKey) {
+    if let Some(replica) = cx.logs.get_mut(log_key) {
+        replica.partition.log.buffer_writes();
+    }
 }
 
-/// The class of a log's next writes to the device.
-fn write_class(shared: &ProcessState, replica: &LocalReplica) -> IoClass {
-    if may_buffer(shared, replica)
-        || replica.partition.log.is_write_behind()
-        || replica.state.is_removing()
-    {
-        IoClass::Behind
-    } else if replica.is_far_behind() && !replica.is_leaving() {
-        IoClass::CatchUp
-    } else {
-        IoClass::Commit
+/// Puts a log that still has writes for the device into the scheduler's queue, unless it is there.
+fn queue_for_turn(cx: &mut Context<'_>, log_key: LogKey) {
+    let Some(replica) = cx.logs.get(log_key) else { return };
+    let log = &replica.partition.log;
+    // A stop flushes the whole volume, which is faster than our write-back.
+    if !log.has_writes() || cx.metadata.stopping && log.has_backlog() {
+        return;
+    }
+    let class = write_facts(cx, replica).class();
+    let replica = cx.logs.get_mut(log_key).expect("the log was just looked at");
+    if !replica.waits_to_write[class as usize] {
+        replica.waits_to_write[class as usize] = true;
+        let request = QueuedIo::Commit(log_key, class);
+        cx.disk.dirs[replica.dir].scheduler.push(cx.reactor.now(), class, request);
     }
 }
 
@@ -497,7 +551,9 @@ fn kind_of(kind: &DiskOpKind<LogWrite>) -> DiskOpCategory {
 fn bytes_of(kind: &DiskOpKind<LogWrite>) -> u64 {
     match kind {
         DiskOpKind::Write { data, .. } => data.0.len() as u64,
-        DiskOpKind::BufferedWrite { parts, .. } => parts.iter().map(|it| it.0.len() as u64).sum(),
+        DiskOpKind::BufferedWrite { parts, .. } => {
+            parts.iter().map(|part| part.0.len() as u64).sum()
+        }
         DiskOpKind::WriteBack { range } => range.end - range.start,
         _ => 0,
     }
