@@ -197,6 +197,18 @@ impl<T> IoScheduler<T> {
         }
     }
 
+    /// Asserts the invariants. `tickets` are those of all requests in flight that wait in the
+    /// volume's queue, and may include others.
+    ///
+    /// # Panics
+    /// An invariant is broken.
+    pub fn check_invariants(&self, tickets: impl Iterator<Item = IoTicket>) {
+        let claimed_bytes: u64 = tickets.map(|ticket| ticket.claimed_bytes).sum();
+        assert_eq!(self.claimed_bytes, claimed_bytes, "each claim ends with its request");
+        assert_eq!(self.progress_at.is_some(), claimed_bytes > 0, "a standstill is noticed");
+        assert!(self.pending.is_none() || self.granted_bytes == 0, "a shard has one claim");
+    }
+
     /// Whether a write or a consumer's read may start without being queued.
     pub fn is_free(&mut self, now: Instant, class: IoClass) -> bool {
         let is_empty = |class: IoClass| self.waiting[class as usize].is_empty();

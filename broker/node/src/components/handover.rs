@@ -25,6 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_api::MetadataCache;
 use ringlog_dirs::blocking::partition_dir;
 use ringlog_ids::ShardId;
 use ringlog_metadata::{MetadataImage, TopicPartition};
@@ -33,11 +34,14 @@ use ringlog_partition::topics::PartitionLocation;
 
 use super::Components;
 use crate::context::Context;
+use crate::context::log_state::{LogMoveStep, LogState};
+use crate::context::logs::OpenLogs;
 use crate::logs::lifecycle::LogManager;
 use crate::message::BusMessage;
 use crate::message::handover::{HandedLog, HandoverMessage, ShardMove};
 
-/// How long the old owner waits for the other shards and for its disk, before it gives up.
+/// How long the old owner waits for the other shards and for its disk, before it gives up. The
+/// partition's producers wait for this long too.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// One shard's part in the handovers.
@@ -54,13 +58,39 @@ pub struct ShardHandover {
     barrier: PauseBarrier,
 }
 
-/// The shards that have paused. Their messages can arrive before that of shard 0.
+/// On the old owner: the shards that have paused. Their messages can arrive before that of shard 0.
 #[derive(Default)]
 struct PauseBarrier {
+    /// The number of the newest move of which a shard has told.
     number: u64,
+    /// How many shards have paused for that move.
     shards: usize,
     /// The metadata of the new owner.
     image: Option<Arc<MetadataImage>>,
+}
+
+impl PauseBarrier {
+    /// A shard has paused for the move `number`. Only the new owner sends its `image`.
+    fn add(&mut self, number: u64, image: Option<Arc<MetadataImage>>) {
+        if number > self.number {
+            *self = PauseBarrier { number, ..PauseBarrier::default() };
+        }
+        // A slow shard's message can be about a move that was given up long ago.
+        if number == self.number {
+            self.shards += 1;
+            self.image = image.or(self.image.take());
+        }
+    }
+}
+
+/// How an attempt to release the log has ended. The texts are for the log.
+enum Release {
+    /// The log is on its way to the new owner.
+    Done,
+    /// The log cannot leave yet. The text says why it stays if that lasts until [`PAUSE_MAX`].
+    Wait(&'static str),
+    /// The log stays.
+    GiveUp(&'static str),
 }
 
 impl ShardHandover {
@@ -79,11 +109,35 @@ impl ShardHandover {
         if cx.metadata.moving.is_none() && !self.wanted.is_empty() {
             return Some(cx.reactor.now());
         }
-        self.leaving.and(self.last).map(|(_, paused_at)| paused_at + PAUSE_MAX)
+        self.leaving.map(|_| self.gives_up_at())
+    }
+
+    /// Asserts that no log and no request is held for a handover that nobody will end.
+    pub fn check_invariants(&self, metadata: &MetadataCache, logs: &OpenLogs) {
+        assert!(self.wanted.is_empty() || metadata.shard == ShardId::FIRST, "only shard 0 plans");
+        let Some((attempt, _)) = self.last else {
+            return assert!(metadata.moving.is_none(), "requests are held only for a handover");
+        };
+        assert!(metadata.moving.is_none_or(|partition| partition == attempt.partition));
+        if self.leaving.is_some() {
+            assert_eq!(metadata.shard, attempt.from, "only the old owner has a log to release");
+            assert!(metadata.moving.is_some(), "a log does not leave after the shards resume");
+        }
+        if let Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
+            metadata.location(attempt.partition)
+            && let Some(replica) = logs.get(log_key)
+            && replica.state == LogState::Moving(LogMoveStep::ChangingShard)
+        {
+            assert_eq!(self.leaving, Some(log_key), "a log whose move was given up serves again");
+        }
     }
 
     fn current(&self) -> (ShardMove, Instant) {
         self.last.expect("a handover begins with a pause")
+    }
+
+    fn gives_up_at(&self) -> Instant {
+        self.current().1 + PAUSE_MAX
     }
 }
 
@@ -121,24 +175,30 @@ impl Components {
         {
             self.begin_handover(cx, partition, to);
         }
-        if let Some(log_key) = self.handover.leaving
-            && let Err(why) = self.try_release(cx, log_key)
-        {
-            LogManager::keep(cx, log_key);
-            self.give_up(cx, why);
+        let Some(log_key) = self.handover.leaving else { return };
+        match self.try_release(cx, log_key) {
+            Release::Done => {}
+            Release::Wait(_) if cx.reactor.now() < self.handover.gives_up_at() => {}
+            Release::Wait(why) | Release::GiveUp(why) => {
+                LogManager::keep(cx, log_key);
+                self.give_up(cx, why);
+            }
         }
     }
 
     fn begin_handover(&mut self, cx: &mut Context<'_>, partition: TopicPartition, to: ShardId) {
+        // The partition may have been deleted or moved since its move was asked for.
         let owner = cx.shared.cluster.placement.shard_of(partition.topic, partition.index);
         let Some(from) = owner.filter(|from| *from != to) else { return };
+        // The stop takes the same lock, so either it waits for this handover, or none begins.
         let mut balance = cx.shared.balance();
         if balance.is_stopping {
-            return self.handover.wanted.clear();
+            self.handover.wanted.clear();
+            return;
         }
         balance.is_moving = true;
         drop(balance);
-        let number = self.handover.last.map_or(0, |(it, _)| it.number) + 1;
+        let number = self.handover.last.map_or(0, |(last, _)| last.number) + 1;
         self.broadcast(cx, || HandoverMessage::Pause(ShardMove { number, partition, from, to }));
     }
 
@@ -160,16 +220,7 @@ impl Components {
         match message {
             HandoverMessage::Wanted(moves) => self.handover.request(moves),
             HandoverMessage::Pause(attempt) => self.pause(cx, attempt),
-            HandoverMessage::Paused { number, image } => {
-                let barrier = &mut self.handover.barrier;
-                if number > barrier.number {
-                    *barrier = PauseBarrier { number, ..PauseBarrier::default() };
-                }
-                if number == barrier.number {
-                    barrier.shards += 1;
-                    barrier.image = image.or(barrier.image.take());
-                }
-            }
+            HandoverMessage::Paused { number, image } => self.handover.barrier.add(number, image),
             HandoverMessage::Released(log) => {
                 post(cx, self.handover.current().0.to, HandoverMessage::TakeOver(log));
             }
@@ -190,8 +241,9 @@ impl Components {
         let ShardMove { number, partition, from, to } = attempt;
         self.handover.last = Some((attempt, cx.reactor.now()));
         cx.metadata.moving = Some(partition);
-        let takes_it = cx.metadata.shard == to && !cx.metadata.stopping;
-        let image = takes_it.then(|| Arc::clone(&cx.metadata.image));
+        let takes_log = cx.metadata.shard == to && !cx.metadata.stopping;
+        let image = takes_log.then(|| Arc::clone(&cx.metadata.image));
+        // The bus keeps the order, so this arrives after all writes that this shard has passed on.
         post(cx, from, HandoverMessage::Paused { number, image });
         if cx.metadata.shard == from {
             match self.check_movable(cx, partition) {
@@ -201,34 +253,37 @@ impl Components {
         }
     }
 
-    /// Takes the next steps towards the release of a log. The error says why it has to stay.
-    fn try_release(&mut self, cx: &mut Context<'_>, log_key: LogKey) -> Result<(), &'static str> {
-        let (ShardMove { number, partition, .. }, paused_at) = self.handover.current();
-        if self.check_movable(cx, partition)? != log_key {
-            return Err("its log was opened again");
+    /// Takes the next steps towards the release of a log.
+    fn try_release(&mut self, cx: &mut Context<'_>, log_key: LogKey) -> Release {
+        let ShardMove { number, partition, .. } = self.handover.current().0;
+        // The log has gone on working since the pause, so any obstacle may have come up.
+        match self.check_movable(cx, partition) {
+            Ok(current_key) if current_key == log_key => {}
+            Ok(_) => return Release::GiveUp("its log was opened again"),
+            Err(why) => return Release::GiveUp(why),
         }
-        let wait = if cx.reactor.now() < paused_at + PAUSE_MAX { Ok(()) } else { Err(()) };
         let barrier = &self.handover.barrier;
         if barrier.number != number || barrier.shards < cx.shared.config.shards {
-            return wait.or(Err("a shard does not answer in time"));
+            return Release::Wait("a shard does not answer in time");
         }
-        if !barrier.image.as_ref().is_some_and(|it| Arc::ptr_eq(it, &cx.metadata.image)) {
-            return Err("the cluster is changing");
+        // With other metadata, the new owner could miss a change of the partition, or undo one.
+        if !barrier.image.as_ref().is_some_and(|image| Arc::ptr_eq(image, &cx.metadata.image)) {
+            return Release::GiveUp("the cluster is changing");
         }
         let is_drained = self.produces.is_drained(partition)
             && self.offsets.is_drained(partition)
             && self.partition_calls.is_drained(log_key);
         if !is_drained {
-            return wait.or(Err("its requests take too long"));
+            return Release::Wait("its requests take too long");
         }
         let Some(mut log) = LogManager::release(cx, log_key) else {
-            return wait.or(Err("its disk is too slow"));
+            return Release::Wait("its disk is too slow");
         };
         self.handover.leaving = None;
         self.produces.order.transfer(partition, &mut log.refusals);
         self.replication.pushing.partition_left(partition);
         post(cx, ShardId::FIRST, HandoverMessage::Released(Box::new(log)));
-        Ok(())
+        Release::Done
     }
 
     fn give_up(&mut self, cx: &mut Context<'_>, why: &str) {
@@ -255,6 +310,7 @@ impl Components {
     fn resume(&mut self, cx: &mut Context<'_>, owner: ShardId) {
         let ShardMove { partition, to, .. } = self.handover.current().0;
         cx.metadata.moving = None;
+        // The new owner has set the location itself, and after a failed move nothing has changed.
         if owner == to && owner != cx.metadata.shard {
             cx.metadata.set_location(partition, PartitionLocation::OtherShard(owner));
         }

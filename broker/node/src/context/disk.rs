@@ -1,5 +1,6 @@
 //! The disk state that a shard's read path and write path share.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -12,6 +13,7 @@ use ringlog_partition::slab::{DiskWorkKey, LogKey, Slab};
 use ringlog_storage::FileId;
 use ringlog_storage::journal::{self, JournalFences};
 
+use crate::context::logs::OpenLogs;
 use crate::files::deleted_files::DeletedFiles;
 use crate::files::handles::FileHandles;
 use crate::files::read::{ColdRead, ReadRecipient};
@@ -54,6 +56,16 @@ pub enum DiskWork {
     Journal(journal::JournalKind, StartedDiskOp, IoTicket),
 }
 
+impl DiskWork {
+    /// The operation's ticket, if it counts in a scheduler.
+    fn ticket(&self) -> Option<IoTicket> {
+        match self {
+            DiskWork::Log(op) => op.ticket,
+            DiskWork::Read { ticket, .. } | DiskWork::Journal(_, _, ticket) => Some(*ticket),
+        }
+    }
+}
+
 /// One log directory as one shard sees it.
 pub struct DirState {
     pub scheduler: IoScheduler<QueuedIo>,
@@ -87,6 +99,29 @@ pub struct DiskState {
 }
 
 impl DiskState {
+    /// Asserts that the schedulers agree with the operations in flight, and with the `logs` that
+    /// believe they are queued. A log that is wrong about that would never be written again.
+    pub fn check_invariants(&self, logs: &OpenLogs) {
+        let mut queued = BTreeSet::new();
+        for (dir, state) in DirIndex::enumerate(&self.dirs) {
+            let tickets = self.in_flight.values().filter_map(DiskWork::ticket);
+            state.scheduler.check_invariants(tickets.filter(|ticket| ticket.dir == dir));
+            for class in [IoClass::Commit, IoClass::Behind, IoClass::CatchUp] {
+                for request in state.scheduler.queued(class) {
+                    if let QueuedIo::Commit(log_key, _) = request {
+                        assert!(queued.insert((*log_key, class as usize)), "a log is queued once");
+                    }
+                }
+            }
+        }
+        for log_key in logs.keys() {
+            let replica = logs.get(log_key).expect("the key is listed");
+            for (class, waits) in replica.waits_to_write.into_iter().enumerate() {
+                assert_eq!(waits, queued.contains(&(log_key, class)), "a log knows its queues");
+            }
+        }
+    }
+
     /// The state for these log directories.
     pub fn new(dirs: &[LogDir]) -> DiskState {
         let state = |(index, dir): (DirIndex, &LogDir)| DirState {

@@ -225,6 +225,26 @@ impl Coordinators {
         coordinator.charge.set(coordinator.machine.bytes());
     }
 
+    /// Asserts that the indexes agree with the coordinators. A deadline that is missing there would
+    /// never end a session or a transaction.
+    pub fn check_invariants(&self) {
+        let mut deadlines = 0;
+        for (log_key, coordinator) in &self.by_log {
+            if let Some(due_ms) = coordinator.deadline_ms {
+                assert!(self.deadlines.contains(&(due_ms, *log_key)), "each deadline is indexed");
+                deadlines += 1;
+            }
+            let ends = coordinator.held.iter().map(|(end, _)| end);
+            assert!(ends.is_sorted(), "responses leave in the order of their records");
+        }
+        assert_eq!(self.deadlines.len(), deadlines, "a deadline ends with its coordinator");
+        for incarnation in self.reads.keys() {
+            let reader = self.by_log.get(&incarnation.log_key);
+            let is_current = reader.is_some_and(|reader| reader.incarnation == *incarnation);
+            assert!(is_current, "a dropped coordinator keeps no other load from reading");
+        }
+    }
+
     /// Takes a coordinator out; says whether there was one.
     fn remove(&mut self, log_key: LogKey) -> bool {
         self.set_deadline(log_key, None);

@@ -260,11 +260,15 @@ impl Service for NodeShard {
     }
 
     fn check_invariants(&self) {
-        let logs = &self.common.logs;
+        let ContextState { logs, disk, metadata, .. } = &self.common;
+        let components = &self.state.components;
         if logs.check_changed() {
             logs.check_sums();
-            self.state.components.disk.journals.check_invariants(logs);
+            disk.check_invariants(logs);
+            components.disk.journals.check_invariants(logs);
+            components.coordinators.check_invariants();
         }
+        components.handover.check_invariants(metadata, logs);
         self.state.clients.check_invariants();
     }
 }
