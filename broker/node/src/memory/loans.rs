@@ -13,8 +13,20 @@ use ringlog_config::Config;
 use ringlog_ids::ShardId;
 use ringlog_shard::buf::is_address_space_free;
 
-/// A lender keeps half of its pool, and at least this many bytes.
+/// A lender keeps this share of its own budget, and at least [`KEPT_BYTES_MIN`].
+const KEPT_SHARE: f64 = 0.5;
+/// A smaller pool would make the shard's own producers wait, if its load came back.
 const KEPT_BYTES_MIN: f64 = (32 << 20) as f64;
+/// A shard lends while its intake is below this share of the mean. The gap between this share and
+/// the mean keeps a shard from changing between lending and borrowing.
+const LENDER_INTAKE: f64 = 0.5;
+/// A shard borrows only once its intake exceeds this share of its own budget. Until then, its own
+/// pool has room for all of it.
+const BORROWER_INTAKE: f64 = 0.5;
+/// The intakes age when their sum exceeds this many times the memory of all pools.
+const AGING_AFTER_FILLS: usize = 4;
+/// Each intake then loses one part in this many.
+const AGING_DIVISOR: usize = 4;
 
 /// What a shard tells the others about its pool, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,13 +39,35 @@ pub struct PoolReport {
     pub intake: usize,
 }
 
+impl PoolReport {
+    /// The bytes that the shard could lend. An idle shard offers all that it need not keep. The
+    /// offer falls linearly, to nothing at [`LENDER_INTAKE`] of the mean intake.
+    fn offer(&self, mean_intake: f64) -> f64 {
+        let own = self.own as f64;
+        let kept = (own * KEPT_SHARE).max(KEPT_BYTES_MIN);
+        let spare = (own - kept).max(0.0);
+        // The mean is 0 until the first record arrives.
+        let activity = self.intake as f64 / (LENDER_INTAKE * mean_intake.max(1.0));
+        spare * (1.0 - activity).max(0.0)
+    }
+
+    /// The bytes that the shard would borrow: what it has taken in beyond an average shard.
+    fn demand(&self, mean_intake: f64, borrowed_max: f64) -> f64 {
+        let threshold = mean_intake.max(self.own as f64 * BORROWER_INTAKE);
+        (self.intake as f64 - threshold).clamp(0.0, borrowed_max)
+    }
+}
+
 /// The loans between the shards of a node.
 pub struct MemoryLoans {
+    /// Each shard's last report, with the aged sum of all its intakes.
     pools: Mutex<Vec<PoolReport>>,
+    /// See [`borrowed_bytes_max`].
     borrowed_max: f64,
 }
 
-/// The most bytes that one shard may borrow.
+/// The most bytes that one shard may borrow. Each pool reserves addresses for them at the start, so
+/// there are no loans if Linux counts unused addresses as memory.
 pub fn borrowed_bytes_max(config: &Config) -> usize {
     if is_address_space_free() { config.borrowed_bytes_max() } else { 0 }
 }
@@ -50,26 +84,38 @@ impl MemoryLoans {
     pub(crate) fn settle(&self, shard: ShardId, report: PoolReport) -> isize {
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         pools[shard] = PoolReport { intake: pools[shard].intake + report.intake, ..report };
-        let own: usize = pools.iter().map(|it| it.own).sum();
-        // Records age by what follows them, and not by the time.
-        if pools.iter().map(|it| it.intake).sum::<usize>() > 4 * own {
-            pools.iter_mut().for_each(|it| it.intake -= it.intake / 4);
+        age_intakes(&mut pools);
+
+        let mean_intake = sum(&pools, |pool| pool.intake as f64) / pools.len() as f64;
+        let offered = sum(&pools, |pool| pool.offer(mean_intake));
+        let demanded = sum(&pools, |pool| pool.demand(mean_intake, self.borrowed_max));
+        // All lenders give the same share of their offers, and all borrowers get the same share of
+        // their demands. At most one of `lent` and `borrowed` is above 0.
+        let traded = offered.min(demanded);
+        let pool = &pools[shard];
+        let lent = pool.offer(mean_intake) * traded / offered.max(1.0);
+        let borrowed = pool.demand(mean_intake, self.borrowed_max) * traded / demanded.max(1.0);
+
+        // A lender may not have given its pages up yet. Until it has, the borrower waits.
+        let unused = sum(&pools, |pool| pool.own as f64 - pool.resident as f64);
+        let available = (pool.resident as f64 + unused - pool.own as f64).max(0.0);
+        borrowed.min(available) as isize - lent as isize
+    }
+}
+
+fn sum(pools: &[PoolReport], bytes_of: impl Fn(&PoolReport) -> f64) -> f64 {
+    pools.iter().map(bytes_of).sum()
+}
+
+/// Lets old intake count less. Records age by what follows them, and not by the time, so a node that
+/// has gone quiet keeps the cache of its last busy shard.
+fn age_intakes(pools: &mut [PoolReport]) {
+    let own: usize = pools.iter().map(|pool| pool.own).sum();
+    let intake: usize = pools.iter().map(|pool| pool.intake).sum();
+    if intake > AGING_AFTER_FILLS * own {
+        for pool in pools {
+            pool.intake -= pool.intake / AGING_DIVISOR;
         }
-        let mean = pools.iter().map(|it| it.intake as f64).sum::<f64>() / pools.len() as f64;
-        let offer = |it: &PoolReport| {
-            let spare = (it.own as f64 / 2.0).min(it.own as f64 - KEPT_BYTES_MIN).max(0.0);
-            spare * (1.0 - 2.0 * it.intake as f64 / mean.max(1.0)).max(0.0)
-        };
-        let demand = |it: &PoolReport| {
-            (it.intake as f64 - mean.max(it.own as f64 / 2.0)).clamp(0.0, self.borrowed_max)
-        };
-        let offered: f64 = pools.iter().map(offer).sum();
-        let demanded: f64 = pools.iter().map(demand).sum();
-        let lent = offered.min(demanded);
-        let unclaimed = own as isize - pools.iter().map(|it| it.resident as isize).sum::<isize>();
-        let possible = report.resident as isize + unclaimed - report.own as isize;
-        let borrowed = (demand(&pools[shard]) * lent / demanded.max(1.0)) as isize;
-        borrowed.min(possible.max(0)) - (offer(&pools[shard]) * lent / offered.max(1.0)) as isize
     }
 }
 
