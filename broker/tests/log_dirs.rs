@@ -1,6 +1,8 @@
 //! Real processes with several log directories. `sim/stories/log_dirs.rs` has failing disks.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 
 use ringlog_client::requests;
 use ringlog_testkit::http;
@@ -450,12 +452,24 @@ fn without_a_login_the_http_port_tells_no_path() {
     };
     with_console("open").stop(Signal::TERM);
     fs::remove_dir_all(&paths[1]).unwrap();
-    let broker = with_console("off");
+    let mut broker = with_console("off");
     let [health, metrics] = ["/health", "/metrics"].map(|path| broker.get(path).1);
     assert!(health.contains("The log directory log.dirs[1] is offline"), "{health}");
     assert!(metrics.contains("\nringlog_log_dir_offline{dir=\"log.dirs[1]\"} 1\n"));
     assert!(metrics.contains("\nkafka_log_logmanager_offlinelogdirectorycount 1\n"));
-    assert!(!(health + &metrics).contains(&root.path().display().to_string()));
+    let path = root.path().display().to_string();
+    assert!(!(health + &metrics).contains(&path));
+    broker.stop(Signal::TERM);
+
+    // By default, only a request from this machine sees the paths, and a proxy's is none.
+    let broker = with_console("auto");
+    for endpoint in ["/health", "/metrics"] {
+        assert!(broker.get(endpoint).1.contains(&path));
+        let mut proxy = TcpStream::connect(broker.http()).unwrap();
+        write!(proxy, "GET {endpoint} HTTP/1.0\r\nX-Forwarded-For: 10.0.0.7\r\n\r\n").unwrap();
+        let response = std::io::read_to_string(proxy).unwrap();
+        assert!(response.contains("log.dirs[1]") && !response.contains(&path), "{response}");
+    }
 }
 
 #[test]

@@ -162,9 +162,9 @@ impl HttpServer {
         });
         let tls = config.tls.of(HTTPS_LISTENER).filter(|_| listen.has_tls).cloned();
         assert_eq!(tls.is_some(), listen.has_tls, "the configuration has loaded the key store");
-        let hosts = config.console.hosts.clone();
+        let config = config.console.clone();
         let status = Arc::clone(status);
-        let site = HttpServices { status, clocks, endpoints, console, registry, tls, hosts };
+        let site = HttpServices { config, status, clocks, endpoints, console, registry, tls };
         runtime.spawn(server::accept(listener, Arc::new(site), connections_max));
         drop(entered);
         let (stop, stopped) = oneshot::channel();

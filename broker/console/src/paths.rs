@@ -3,7 +3,7 @@
 //! A log directory appears as its place in the configuration, such as `log.dirs[0]`. The log and
 //! `ringlog cluster status` have the real paths.
 
-use ringlog_config::{Config, ConsoleAccess, absolute};
+use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, absolute};
 use ringlog_metrics::ShardSnapshot;
 use ringlog_wire::text::{after, prefix};
 
@@ -14,21 +14,37 @@ const BEFORE_PATH: [char; 6] = [' ', '"', '(', '=', '`', '\''];
 /// A path that is not a known directory ends before one of these.
 const AFTER_PATH: [char; 8] = [' ', '"', '\\', ')', ',', ':', '`', '\''];
 
+/// Who gets an answer of the HTTP port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// Somebody who could see the paths in the console anyway.
+    Operator,
+    /// Anybody else.
+    Anonymous,
+}
+
+impl Audience {
+    /// The audience of a request without a login. A console that is open only because it listens
+    /// on this machine closes for a request through a proxy.
+    pub fn of(console: &ConsoleConfig, is_proxied: bool) -> Audience {
+        match console.access {
+            ConsoleAccess::Open(_) if !(console.is_automatic && is_proxied) => Audience::Operator,
+            _ => Audience::Anonymous,
+        }
+    }
+}
+
 /// The node's directories, each with the name that stands for it.
 pub(crate) struct PathMask(Vec<(String, String)>);
 
 impl PathMask {
-    /// Returns `None` if the console is open, because it then shows everything to everybody.
-    pub fn new(config: &Config) -> Option<PathMask> {
-        if matches!(config.console.access, ConsoleAccess::Open(_)) {
-            return None;
+    pub fn new(config: &Config) -> PathMask {
+        let mut names = Vec::new();
+        for (index, dir) in config.log_dirs.iter().enumerate() {
+            names.push((absolute(dir).display().to_string(), format!("log.dirs[{index}]")));
         }
-        let names = (0..).map(|at| format!("log.dirs[{at}]"));
-        let dirs = config.log_dirs.iter().zip(names);
-        let dirs = dirs.chain([(&config.data_dir, "metadata.log.dir".into())]);
-        Some(PathMask(
-            dirs.map(|(dir, name)| (absolute(dir).display().to_string(), name)).collect(),
-        ))
+        names.push((absolute(&config.data_dir).display().to_string(), "metadata.log.dir".into()));
+        PathMask(names)
     }
 
     /// Replaces the paths that become the labels of metrics.

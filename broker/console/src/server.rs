@@ -20,6 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use ringlog_config::ConsoleConfig;
 use ringlog_config::tls::ListenerTls;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
@@ -36,8 +37,9 @@ use tokio_rustls::TlsAcceptor;
 use crate::app::Console;
 use crate::body::{OnBody, SMALL_BYTES};
 use crate::certificates::{AnyCertificate, Chain};
-use crate::guard::{check_browser, source};
+use crate::guard::{check_browser, is_proxied, source};
 use crate::lock::lock;
+use crate::paths::Audience;
 use crate::response::HttpResponse;
 use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
 use crate::{registry, response};
@@ -64,12 +66,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct HttpServices {
     pub status: Arc<SharedStatus>,
     pub clocks: Clocks,
+    pub config: ConsoleConfig,
     pub endpoints: MonitoringEndpoints,
     pub console: Option<Arc<Console>>,
     pub registry: Arc<registry::RegistryService>,
     pub tls: Option<Arc<ListenerTls>>,
-    /// The host names under which a browser may use the port.
-    pub hosts: Vec<String>,
 }
 
 /// What a connection is doing. The connection with the least value is the first to be replaced.
@@ -280,8 +281,11 @@ async fn route(
     let path = request.uri().path();
     let mut response = match (MonitoringEndpoint::at(path), &site.console) {
         (Some(endpoint), _) if request.method() == Method::GET => {
-            match check_browser(request.headers(), &site.hosts) {
-                Ok(()) => site.endpoints.get(endpoint).await.into(),
+            match check_browser(request.headers(), &site.config.hosts) {
+                Ok(()) => {
+                    let audience = Audience::of(&site.config, is_proxied(request.headers()));
+                    site.endpoints.get(endpoint, audience).await.into()
+                }
                 Err(why) => response::text(StatusCode::FORBIDDEN, why),
             }
         }

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use crate::health;
 use crate::health::{BrokerSnapshot, HealthVerdict};
 use crate::lag::GroupMetrics;
-use crate::paths::PathMask;
+use crate::paths::{Audience, PathMask};
 use crate::response::{HttpResponse, JSON, build_response};
 
 /// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
@@ -37,8 +37,6 @@ const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub(crate) enum MonitoringEndpoint {
     Metrics,
     Health,
-    /// What `/health` says, with all paths. Only the console asks for it.
-    UnmaskedHealth,
     Ready,
     CaughtUp,
 }
@@ -81,34 +79,36 @@ impl From<EndpointResponse> for HttpResponse {
 
 /// A handle to the thread, which ends with the last clone.
 #[derive(Clone)]
-pub(crate) struct MonitoringEndpoints(
-    SyncSender<(MonitoringEndpoint, oneshot::Sender<EndpointResponse>)>,
-);
+pub(crate) struct MonitoringEndpoints(SyncSender<EndpointRequest>);
+
+struct EndpointRequest {
+    endpoint: MonitoringEndpoint,
+    audience: Audience,
+    to: oneshot::Sender<EndpointResponse>,
+}
 
 impl MonitoringEndpoints {
     pub(crate) fn start(mut shards: ShardQuerier) -> io::Result<MonitoringEndpoints> {
-        let (sender, requests) = sync_channel::<(_, oneshot::Sender<_>)>(WAITING_MAX);
+        let (sender, requests) = sync_channel::<EndpointRequest>(WAITING_MAX);
         std::thread::Builder::new().name("ringlog-metrics".into()).spawn(move || {
-            for (endpoint, to) in requests.iter().filter(|(_, to)| !to.is_closed()) {
-                // The connection may have been closed meanwhile.
-                let _ = to.send(match endpoint {
-                    MonitoringEndpoint::Metrics => shards.metrics(),
-                    MonitoringEndpoint::Health => shards.health(),
-                    MonitoringEndpoint::UnmaskedHealth => {
-                        answer_of(&health::health(shards.fresh_snapshot()), None)
-                    }
-                    MonitoringEndpoint::Ready => shards.ready(),
-                    MonitoringEndpoint::CaughtUp => shards.caught_up(),
-                });
+            for EndpointRequest { endpoint, audience, to } in requests {
+                // The connection may have been closed before the answer, or while it was made.
+                if !to.is_closed() {
+                    let _ = to.send(shards.answer(endpoint, audience));
+                }
             }
         })?;
         Ok(MonitoringEndpoints(sender))
     }
 
-    pub(crate) async fn get(&self, endpoint: MonitoringEndpoint) -> EndpointResponse {
+    pub(crate) async fn get(
+        &self,
+        endpoint: MonitoringEndpoint,
+        audience: Audience,
+    ) -> EndpointResponse {
         let (to, response) = oneshot::channel();
         // If the queue is full, `to` is dropped, and that ends the wait below.
-        let _ = self.0.try_send((endpoint, to));
+        let _ = self.0.try_send(EndpointRequest { endpoint, audience, to });
         response.await.unwrap_or_else(|_| EndpointResponse::of_silent_shard())
     }
 }
@@ -126,13 +126,14 @@ pub(crate) struct ShardQuerier {
     clocks: Clocks,
     node_id: i32,
     started_seconds: f64,
-    page: Option<CachedResult<Bytes>>,
+    /// The last page of metrics for each [`Audience`]. Most nodes have only one of them.
+    pages: [Option<CachedResult<Bytes>>; 2],
     broker_snapshot: Option<CachedResult<BrokerSnapshot>>,
     was_ready: bool,
     has_caught_up: bool,
     recent: RecentSamples,
     groups: Option<GroupMetrics>,
-    mask: Option<PathMask>,
+    mask: PathMask,
 }
 
 impl ShardQuerier {
@@ -151,7 +152,7 @@ impl ShardQuerier {
             clocks,
             node_id,
             started_seconds,
-            page: None,
+            pages: [None, None],
             broker_snapshot: None,
             was_ready: false,
             has_caught_up: false,
@@ -165,12 +166,28 @@ impl ShardQuerier {
         (self.clocks.now)().saturating_duration_since(cached.at) < CACHE_TIME
     }
 
-    fn metrics(&mut self) -> EndpointResponse {
-        if let Some(cached) = self.page.as_ref().filter(|cached| self.is_fresh(cached)) {
+    fn answer(&mut self, endpoint: MonitoringEndpoint, audience: Audience) -> EndpointResponse {
+        let verdict = match endpoint {
+            MonitoringEndpoint::Metrics => return self.metrics(audience),
+            MonitoringEndpoint::Health => health::health(self.fresh_snapshot()),
+            MonitoringEndpoint::Ready => self.ready(),
+            MonitoringEndpoint::CaughtUp => self.caught_up(),
+        };
+        let body = match audience {
+            Audience::Operator => verdict.line(),
+            Audience::Anonymous => self.mask.apply(&verdict.line()),
+        };
+        EndpointResponse { is_good: verdict.is_good, kind: JSON, body: body.into() }
+    }
+
+    fn metrics(&mut self, audience: Audience) -> EndpointResponse {
+        if let Some(cached) = &self.pages[audience as usize]
+            && self.is_fresh(cached)
+        {
             return EndpointResponse { is_good: true, kind: TEXT, body: cached.value.clone() };
         }
-        // Drop the old page first, so that two pages are not in memory at once.
-        self.page = None;
+        // Drop the old page first, so that it is not in memory beside the new one.
+        self.pages[audience as usize] = None;
         let mut broker_snapshot =
             self.take_snapshot(MetricsDetail::All { partitions_max: PARTITIONS_MAX });
         if broker_snapshot.snapshots.len() < broker_snapshot.shards {
@@ -184,8 +201,8 @@ impl ShardQuerier {
             findings: health::findings(&broker_snapshot),
             status: broker_snapshot.status,
         };
-        if let Some(mask) = &self.mask {
-            mask.apply_to_labels(&mut broker_snapshot.snapshots);
+        if audience == Audience::Anonymous {
+            self.mask.apply_to_labels(&mut broker_snapshot.snapshots);
         }
         let mut page = report::page(&broker_snapshot.snapshots, &info);
         page += &self.recent.page((self.clocks.now)(), &broker_snapshot.snapshots, &info.status);
@@ -193,30 +210,27 @@ impl ShardQuerier {
             page += &groups.page(remote);
         }
         let page: Bytes = page.into();
-        self.page = Some(CachedResult { at: (self.clocks.now)(), value: page.clone() });
+        self.pages[audience as usize] =
+            Some(CachedResult { at: (self.clocks.now)(), value: page.clone() });
         EndpointResponse { is_good: true, kind: TEXT, body: page }
     }
 
-    fn health(&mut self) -> EndpointResponse {
-        answer_of(&health::health(self.fresh_snapshot()), self.mask.as_ref())
-    }
-
-    fn ready(&mut self) -> EndpointResponse {
+    fn ready(&mut self) -> HealthVerdict {
         let verdict = health::ready(self.fresh_snapshot());
         self.was_ready |= verdict.is_good;
-        answer_of(&verdict, self.mask.as_ref())
+        verdict
     }
 
     /// Once the broker has caught up, this answers like `/ready`. Otherwise a burst that makes all
     /// followers lag would take all brokers out of service.
-    fn caught_up(&mut self) -> EndpointResponse {
+    fn caught_up(&mut self) -> HealthVerdict {
         let ready = self.ready();
         if self.has_caught_up {
             return ready;
         }
         let verdict = health::caught_up(self.fresh_snapshot());
         self.has_caught_up = verdict.is_good;
-        answer_of(&verdict, self.mask.as_ref())
+        verdict
     }
 
     /// How many shards run.
@@ -271,10 +285,4 @@ pub(crate) fn request_snapshots(
         remote.post(shard, ShardQuery::Snapshot { detail, to: to.clone() });
     }
     responses
-}
-
-fn answer_of(verdict: &HealthVerdict, mask: Option<&PathMask>) -> EndpointResponse {
-    let line = verdict.line();
-    let body = mask.map(|mask| mask.apply(&line)).unwrap_or(line);
-    EndpointResponse { is_good: verdict.is_good, kind: JSON, body: body.into() }
 }

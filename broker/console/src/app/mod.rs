@@ -45,6 +45,7 @@ use self::problem::{ConsoleError, parse};
 use self::sessions::{ConsoleSessions, ConsoleUser, LoginForm, RunningRequests};
 use crate::body::read_body;
 use crate::lock::lock;
+use crate::paths::Audience;
 use crate::response::{HttpResponse, JSON, build_response};
 use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
 use crate::{guard, registry, response};
@@ -381,7 +382,8 @@ impl Console {
         let body = match kept {
             Some((_, body)) => body,
             None => {
-                let body = self.endpoints.get(MonitoringEndpoint::UnmaskedHealth).await.body;
+                let body =
+                    self.endpoints.get(MonitoringEndpoint::Health, Audience::Operator).await.body;
                 lock(&self.health).insert((now, body)).1.clone()
             }
         };
