@@ -107,6 +107,17 @@ enum BatchStage {
     Verified(LogKey, VerificationGuard),
 }
 
+impl BatchStage {
+    /// Whether a batch in this stage may go into the log `log_key`. A verification is void once the
+    /// log has been opened again, because the new log knows nothing of it.
+    fn holds_for(self, log_key: LogKey) -> bool {
+        match self {
+            BatchStage::Received | BatchStage::Checked => true,
+            BatchStage::Verified(verified_for, _) => verified_for == log_key,
+        }
+    }
+}
+
 /// A batch on its way to a partition of this shard, without its bytes.
 #[derive(Clone, Copy)]
 struct IncomingBatch {
@@ -130,17 +141,14 @@ impl IncomingBatch {
     }
 }
 
-/// Why a batch is not in its log.
-enum NotAppended {
-    /// The cause is transient, so the batch has to be tried again.
+/// What has become of a batch that was not refused.
+enum AppendOutcome {
+    /// The batch is in the log, or the log has it from an earlier attempt.
+    Appended,
+    /// The batch begins a transaction in its partition, so the coordinator has to be asked first.
+    NeedsVerification(UnverifiedBatch),
+    /// The batch has to be tried again when this resource is available.
     Wait(ExhaustedResource),
-    Refused(ProduceError),
-}
-
-impl From<ProduceError> for NotAppended {
-    fn from(refusal: ProduceError) -> NotAppended {
-        NotAppended::Refused(refusal)
-    }
 }
 
 /// The parameters and state shared by all appends of one request.
@@ -263,7 +271,8 @@ pub fn congested_topic(cx: &Context<'_>, frame: &[u8], pooled_body: Option<&[u8]
         return None;
     }
     let view = RequestView::parse(version, pooled_body.unwrap_or(body)).ok()?;
-    let topics = view.topics().take(PARTITIONS_MAX).filter_map(|it| topic_of(cx, &it, version));
+    let topics =
+        view.topics().take(PARTITIONS_MAX).filter_map(|topic| topic_of(cx, &topic, version));
     cx.shared.pressure.congestion.first_of(topics.map(|topic| topic.name.id))
 }
 
@@ -321,16 +330,18 @@ fn send_response(cx: &mut Context<'_>, pending: &PendingProduce) {
 /// Whether a client's request needs no follower, and no disk that hangs. As in Kafka, its timeout
 /// does not apply then. The producer would repeat the batches, and add to the disk's load.
 fn waits_only_for_working_disks(cx: &Context<'_>, pending: &PendingProduce) -> bool {
+    if !matches!(pending.to, ProduceRequester::Client(_))
+        || cx.metadata.offline.write_health().is_down()
+    {
+        return false;
+    }
     let ids = pending.topics.iter().flat_map(|(name, count)| std::iter::repeat_n(name.id, *count));
-    let is_local = |(topic, entry): (_, &ProduceResponseEntry)| {
-        let partition = cx.metadata.image.partition(topic, entry.index);
+    ids.zip(&pending.entries).filter(|(_, entry)| !entry.done).all(|(topic, entry)| {
+        let Some(partition) = cx.metadata.image.partition(topic, entry.index) else { return false };
+        let needs_followers = pending.acks == Acks::All && partition.replicas.len() != 1;
         let dir = cx.shared.dirs.dir_of(TopicPartition { topic, index: entry.index });
-        partition.is_some_and(|it| pending.acks != Acks::All || it.replicas.len() == 1)
-            && dir.is_some_and(|dir| !cx.shared.dirs.open[dir].is_down())
-    };
-    matches!(pending.to, ProduceRequester::Client(_))
-        && !cx.metadata.offline.write_health().is_down()
-        && ids.zip(&pending.entries).filter(|(_, entry)| !entry.done).all(is_local)
+        !needs_followers && dir.is_some_and(|dir| !cx.shared.dirs.open[dir].is_down())
+    })
 }
 
 /// Queues the answer for an appended batch until the partition has what `acks` asks for.
@@ -435,6 +446,8 @@ impl PendingProduces {
             None => refuse_all(view).map(RequestError::Invalid),
         };
         let transactional_id = view.transactional_id().map(Arc::from);
+        // Each batch needs the key under which its request will wait, before it is known whether
+        // the request has to wait at all. `park` checks that the key is still free.
         let on_behalf = match pending.acks {
             Acks::None => ProduceOrigin::AcksZero(request.conn),
             acks => ProduceOrigin::Request(self.pending.next_key(), acks),
@@ -458,6 +471,7 @@ impl PendingProduces {
         let RequestState { pending, key, mut params, .. } = state;
         let timeout = Duration::from_millis(u64::try_from(view.timeout_ms()).unwrap_or(0));
         self.park(cx, pending, key, timeout);
+        // This comes last, because a refusal looks for the waiting request.
         self.verify(cx, &mut params);
         cx.turn.spend(TurnTask::ClientBatches, (REQUEST_WORK - params.allowance.work) as usize);
         params.allowance.inflated as usize
@@ -569,7 +583,9 @@ impl PendingProduces {
                 .guard(request)
                 .check(AclOperation::Write, Resource::topic(&name.name))
         {
-            let refused = view.partitions().map(|it| ProduceResponseEntry::refused(it.index, code));
+            let refused = view
+                .partitions()
+                .map(|partition| ProduceResponseEntry::refused(partition.index, code));
             state.pending.entries.extend(refused);
             return;
         }
@@ -657,7 +673,8 @@ impl PendingProduces {
     ) -> Bytes {
         // A lent request is charged by its length, which does not cover a part that is larger than
         // its records. Such records are copied, because a copy's charge includes the part.
-        let Some(records) = records.filter(|it| it.len() >= size_of::<ProducePart>()) else {
+        let Some(records) = records.filter(|records| records.len() >= size_of::<ProducePart>())
+        else {
             return crossing::copy(cx, state.params.records(records).unwrap_or_default());
         };
         if state.shared_body.is_none() {
@@ -680,14 +697,19 @@ impl PendingProduces {
         params: &mut AppendParams,
         records: Option<&[u8]>,
     ) -> Result<(), ProduceError> {
-        let tried = match self.queues.reason(incoming.to) {
-            Some(reason) => Err(NotAppended::Wait(reason)),
-            None => self.append_if_leader(cx, incoming, location, params, records),
+        // A batch never overtakes those that wait for the same partition.
+        let outcome = match self.queues.reason(incoming.to) {
+            Some(reason) => AppendOutcome::Wait(reason),
+            None => self.append_if_leader(cx, incoming, location, params, records)?,
         };
-        match tried {
-            Ok(()) => Ok(()),
-            Err(NotAppended::Refused(refusal)) => Err(refusal),
-            Err(NotAppended::Wait(reason)) => {
+        match outcome {
+            AppendOutcome::Appended => Ok(()),
+            AppendOutcome::NeedsVerification(batch) => {
+                // The caller asks the coordinator once for all batches of the request.
+                params.unverified.push(batch);
+                Ok(())
+            }
+            AppendOutcome::Wait(reason) => {
                 let pooled = params.pooled.take();
                 let records = records.or(pooled.as_deref()).unwrap_or_default();
                 self.hold(cx, incoming, params, records, reason)
@@ -695,7 +717,8 @@ impl PendingProduces {
         }
     }
 
-    /// Tries to append records that no earlier batch is ahead of.
+    /// Tries to append records that no earlier batch is ahead of. Each refusal is noted in
+    /// [`ProducerOrder`], so that the producer's next batch cannot overtake the refused one.
     fn append_if_leader(
         &mut self,
         cx: &mut Context<'_>,
@@ -703,51 +726,48 @@ impl PendingProduces {
         location: Option<PartitionLocation>,
         params: &mut AppendParams,
         records: Option<&[u8]>,
-    ) -> Result<(), NotAppended> {
+    ) -> Result<AppendOutcome, ProduceError> {
         let now_ms = cx.reactor.steady_ms();
-        let is_outdated =
-            |log_key| matches!(incoming.stage, BatchStage::Verified(log, _) if log != log_key);
         let log_key = match location {
-            Some(PartitionLocation::Leader(log_key)) if !is_outdated(log_key) => log_key,
+            Some(PartitionLocation::Leader(log_key)) if incoming.stage.holds_for(log_key) => {
+                log_key
+            }
             Some(PartitionLocation::Opening) if will_lead(cx, incoming.to) => {
-                return Err(NotAppended::Wait(ExhaustedResource::OpenLog));
+                return Ok(AppendOutcome::Wait(ExhaustedResource::OpenLog));
             }
             _ => {
-                let code = match location {
-                    Some(PartitionLocation::Failed)
-                        if cx.metadata.role(incoming.to) == ReplicaRole::Leader =>
-                    {
-                        ErrorCode::KafkaStorageError
-                    }
-                    _ => ErrorCode::NotLeaderOrFollower,
+                let has_failed_as_leader = location == Some(PartitionLocation::Failed)
+                    && cx.metadata.role(incoming.to) == ReplicaRole::Leader;
+                let code = if has_failed_as_leader {
+                    ErrorCode::KafkaStorageError
+                } else {
+                    ErrorCode::NotLeaderOrFollower
                 };
                 // This node may be the leader by the time that the next batch arrives.
                 let records = params.records(records).unwrap_or_default();
                 let refusal = ProduceError::new(code, "");
-                return Err(self
-                    .order
-                    .on_refused(incoming.to, records, refusal, None, now_ms)
-                    .into());
+                return Err(self.order.on_refused(incoming.to, records, refusal, None, now_ms));
             }
         };
-        let work = params.allowance.work;
-        let appended = self.check_and_append(cx, incoming, log_key, params, records);
+        let allowance_before = params.allowance.work;
+        let outcome = self.check_and_append(cx, incoming, log_key, params, records);
         params.allowance.settle(&self.codecs);
-        if params.allowance.work != work || appended.is_err() {
-            cx.logs.add_work(log_key, work - params.allowance.work);
-            // The log has the batch, so the decompression buffers can be released.
+        // A valid batch without compression has used no codec, and needs none of this.
+        let codec_work = allowance_before - params.allowance.work;
+        if codec_work > 0 || matches!(outcome, Ok(AppendOutcome::Wait(_)) | Err(_)) {
+            cx.logs.add_work(log_key, codec_work);
             self.codecs.trim();
         }
-        let Err(NotAppended::Refused(refusal)) = appended else { return appended };
+        let Err(refusal) = outcome else { return outcome };
         params.problems_left -= refusal.records.len();
         let records = params.records(records).unwrap_or_default();
-        let log = cx.logs.get(log_key).map(|it| &it.partition.log).filter(|it| !it.is_failed());
-        let producers = log.map(|it| it.producers());
-        Err(self.order.on_refused(incoming.to, records, refusal, producers, now_ms).into())
+        // A failed log may have lost batches that its producer state still knows.
+        let log = cx.logs.get(log_key).map(|replica| &replica.partition.log);
+        let producers = log.filter(|log| !log.is_failed()).map(|log| log.producers());
+        Err(self.order.on_refused(incoming.to, records, refusal, producers, now_ms))
     }
 
-    /// Validates a batch, admits it to the disk, and appends it. If its transaction has to be
-    /// verified first, this succeeds too, and leaves the batch in `params.unverified`.
+    /// Validates a batch, admits it to the disk, and appends it.
     fn check_and_append(
         &mut self,
         cx: &mut Context<'_>,
@@ -755,21 +775,25 @@ impl PendingProduces {
         log_key: LogKey,
         params: &mut AppendParams,
         records: Option<&[u8]>,
-    ) -> Result<(), NotAppended> {
+    ) -> Result<AppendOutcome, ProduceError> {
         let stage = incoming.stage;
         let records = records.or(params.pooled.as_deref()).unwrap_or_default();
         if let Some(reason) = transient_wait(cx, log_key, stage, records.len()) {
-            return Err(NotAppended::Wait(reason));
+            return Ok(AppendOutcome::Wait(reason));
         }
-        let gone =
-            || ProduceError::new(ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
-        let replica = cx.logs.live_mut(log_key).ok_or_else(gone)?;
+        let Some(replica) = cx.logs.live_mut(log_key) else {
+            let why = "The partition is being closed.";
+            return Err(ProduceError::new(ErrorCode::NotLeaderOrFollower, why));
+        };
         let wall_time = cx.reactor.wall_time();
         let context = params.context(&replica.partition.rules, wall_time);
         let batch = match stage {
             BatchStage::Received => {
-                let checked = params.allowance.check(records, context, &mut self.codecs)?;
-                checked.ok_or(NotAppended::Wait(ExhaustedResource::CodecThread))?
+                match params.allowance.check(records, context, &mut self.codecs)? {
+                    Some(checked) => checked,
+                    // Decompressing this batch would hold the shard up, so a helper does it.
+                    None => return Ok(AppendOutcome::Wait(ExhaustedResource::CodecThread)),
+                }
             }
             BatchStage::Checked | BatchStage::Verified(..) => {
                 validate::checked_earlier(records, context)
@@ -794,6 +818,7 @@ impl PendingProduces {
             );
         }
         reserved.map_err(|why| ProduceError::new(ErrorCode::KafkaStorageError, why))?;
+        // The log checks a producer's sequences. This also covers batches that it has never seen.
         let producers = replica.partition.log.producers();
         self.order.admit(incoming.to, &header, params.is_overtaking, producers)?;
 
@@ -812,8 +837,7 @@ impl PendingProduces {
                 .begin_verification(&header, claim)
                 .map_err(|code| ProduceError::new(code, why))?;
             let unverified = UnverifiedBatch::new(cx, log_key, incoming, guard, &batch);
-            params.unverified.push(unverified);
-            return Ok(());
+            return Ok(AppendOutcome::NeedsVerification(unverified));
         } else if was_received_in_place(partition, wall_time, &batch, params.pooled.as_ref()) {
             partition.append_in_place(wall_time, &header, |before, head| {
                 copied = before.len() + head.len();
@@ -837,10 +861,12 @@ impl PendingProduces {
         cx.counters.traffic.messages_in += record_count;
         cx.counters.traffic.bytes_in += header.size() as u64;
         cx.counters.copied.to_log += copied as u64;
+        // A duplicate waits too, because its original may not be committed yet.
         wait_for_acks(partition, params.acks, &appended, incoming.waiter);
         cx.logs.add_work(log_key, work::of_append(header.size(), record_count));
+        // The commit at the end of the turn writes the batches of all requests together.
         cx.logs.touch(log_key);
-        Ok(())
+        Ok(AppendOutcome::Appended)
     }
 
     /// Handles records that another shard has forwarded for partitions of this shard.
@@ -925,7 +951,8 @@ impl PendingProduces {
         error: ErrorCode,
     ) {
         let AckWaiter { shard, entry, base_offset, log_append_time, .. } = waiter;
-        let log_start = cx.logs.get(log_key).map_or(-1, |it| it.partition.log.log_start_offset());
+        let log_start =
+            cx.logs.get(log_key).map_or(-1, |replica| replica.partition.log.log_start_offset());
         let result = if error.is_none() {
             ProducedPartition {
                 entry,
@@ -1002,7 +1029,7 @@ impl PendingProduces {
                     let topic = cx.metadata.topics.with_id(id);
                     format!(
                         "the producers of {}",
-                        topic.map_or("a deleted topic", |it| &it.name.name)
+                        topic.map_or("a deleted topic", |topic| &topic.name.name)
                     )
                 }
                 Overflow::Principal(principal) => principal.to_string(),
@@ -1021,6 +1048,7 @@ impl PendingProduces {
         for key in self.pending.overdue(cx.reactor.now()) {
             let Some(pending) = self.pending.get_mut(key) else { continue };
             if waits_only_for_working_disks(cx, pending) {
+                // The next tick looks again, because the disk may hang by then.
                 self.pending.set_deadline(key, cx.reactor.now());
                 continue;
             }

@@ -24,7 +24,7 @@ use ringlog_wire::batch::{Codecs, INFLATED_BYTES_MAX};
 use ringlog_wire::error::ErrorCode;
 
 use super::{
-    AppendParams, BatchStage, IncomingBatch, NotAppended, PendingProduces, slow, transient_wait,
+    AppendOutcome, AppendParams, BatchStage, IncomingBatch, PendingProduces, slow, transient_wait,
 };
 use crate::context::Context;
 use crate::context::turn_budget::TurnTask;
@@ -291,9 +291,13 @@ impl PendingProduces {
             );
             cx.turn.spend(TurnTask::QueuedBatches, (work - held.params.allowance.work) as usize);
             let result = match tried {
-                Ok(()) => Ok(()),
-                Err(NotAppended::Refused(refusal)) => Err(refusal),
-                Err(NotAppended::Wait(reason)) => {
+                Ok(AppendOutcome::Appended) => Ok(()),
+                Ok(AppendOutcome::NeedsVerification(batch)) => {
+                    held.params.unverified.push(batch);
+                    Ok(())
+                }
+                Err(refusal) => Err(refusal),
+                Ok(AppendOutcome::Wait(reason)) => {
                     queue.reason = reason;
                     queue.queue_for(held.incoming.stage).push_front(held);
                     return if cx.reactor.now() < queue.moved_at + STANDSTILL_MAX {
