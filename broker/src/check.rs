@@ -29,9 +29,9 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
         findings.extend(probe::directory(&config.data_dir));
         // A directory that is offline has a warning.
         let is_online = |dir: &&PathBuf| dir.join("meta.properties").exists();
-        let further =
+        let additional =
             config.log_dirs.iter().filter(|dir| **dir != config.data_dir).filter(is_online);
-        findings.extend(further.flat_map(|dir| probe::directory(dir)));
+        findings.extend(additional.flat_map(|dir| probe::directory(dir)));
     }
     let mut worst = if refusals.is_empty() { Severity::Ok } else { Severity::Fatal };
     for finding in findings {

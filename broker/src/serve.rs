@@ -115,7 +115,7 @@ struct StartingBroker {
     data: DataDir,
     /// Whether this start has to format the data directory.
     was_blank: bool,
-    further: AdditionalLogDirs,
+    additional: AdditionalLogDirs,
     volume: Arc<Volume>,
     space: Arc<DiskSpace>,
     /// Each thread that writes to the directory holds the lock until it has ended.
@@ -139,7 +139,7 @@ impl StartingBroker {
         cpu_limit::watch(&config, clocks, &status)?;
         let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
-        let (lock, contents, further) = take_directory(&data, &config)?;
+        let (lock, contents, additional) = take_directory(&data, &config)?;
         if contents.is_none() {
             steps::run_steps(&data, &[datadir::blank_step()]).map_err(in_dir(&config))?;
         }
@@ -156,7 +156,7 @@ impl StartingBroker {
             status,
             data,
             was_blank: contents.is_none(),
-            further,
+            additional,
             volume,
             space,
             lock,
@@ -187,11 +187,11 @@ impl StartingBroker {
             tracing::warn!("{line}");
         }
         let progress = LogLoadingProgress::new(&status, clocks);
-        let further = self.further.usable.iter().map(|dir| dir.data.clone());
-        let accepted = Vec::from_iter(further.chain([data.clone()]));
+        let additional = self.additional.usable.iter().map(|dir| dir.data.clone());
+        let accepted = Vec::from_iter(additional.chain([data.clone()]));
         let first = LockedDir { data, root, volume, space, lock };
         let OpenedLogs { dirs, logs, ends, is_intact } =
-            logs::open(&config, first, self.further, image, &cluster.placement, &progress)?;
+            logs::open(&config, first, self.additional, image, &cluster.placement, &progress)?;
         // Only now are the new directories among them formatted.
         accepted.iter().for_each(identity::record);
         let partitions: usize = logs.iter().map(Vec::len).sum();
@@ -284,17 +284,17 @@ fn take_directory(
     let inspect_all = || {
         let contents = inspect(data, config).map_err(in_dir(config))?;
         AdditionalLogDirs::inspect(config, data, contents.as_ref())
-            .map(|further| (contents, further))
+            .map(|additional| (contents, additional))
     };
     inspect_all()?;
     let lock = lock_directory(data, config)?;
     // Again, under the lock: someone may have been faster.
-    let (contents, mut further) = inspect_all()?;
-    further.lock(config)?;
+    let (contents, mut additional) = inspect_all()?;
+    additional.lock(config)?;
     for warning in contents.iter().flat_map(|it| &it.root.warnings) {
         tracing::warn!(warning, "ignoring an unusable checkpoint file");
     }
-    Ok((lock, contents, further))
+    Ok((lock, contents, additional))
 }
 
 /// Connections that all shards together may have: as configured, but never so many that the logs

@@ -354,7 +354,7 @@ pub fn classify(
 ///
 /// # Errors
 /// The directory must not be used or modified.
-pub fn classify_further(entries: &[DataDirEntry]) -> Result<DataDirKind, DataDirError> {
+pub fn classify_additional(entries: &[DataDirEntry]) -> Result<DataDirKind, DataDirError> {
     if has(entries, META_PROPERTIES) {
         return Ok(DataDirKind::Ours);
     }

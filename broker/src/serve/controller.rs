@@ -253,7 +253,7 @@ pub(super) fn load(
     controller: &ControllerConfig,
     data: &DataDir,
     contents: &DataDirContents,
-    further: &AdditionalLogDirs,
+    additional: &AdditionalLogDirs,
 ) -> anyhow::Result<LoadedMetadataLog> {
     let root = &contents.root;
     let loaded = LoadedMetadataLog::read(data, root)?;
@@ -269,7 +269,7 @@ pub(super) fn load(
     let is_meant_alone = quorum.is_dynamic()
         || root.quorum_state.is_some()
         || config.defaults.set.contains_key("process.roles");
-    let mut found = further.usable.iter().map(|it| &it.found).chain([&contents.found]);
+    let mut found = additional.usable.iter().map(|it| &it.found).chain([&contents.found]);
     let has_replicas = found.any(|it| !it.partitions.is_empty());
     if config.is_own_quorum() && (has_vanished || is_empty && (has_replicas || !is_meant_alone))
         || quorum.is_only_voter() && is_empty && has_replicas
@@ -309,7 +309,7 @@ pub(super) fn load(
     let has_grown = quorum.is_dynamic() && !quorum.is_only_voter();
     if config.is_single_node() || config.is_own_quorum() && !has_grown {
         let image = loaded.final_image()?;
-        check_alone(config, &quorum, &image, contents, further)?;
+        check_alone(config, &quorum, &image, contents, additional)?;
     }
     Ok(loaded)
 }
@@ -320,7 +320,7 @@ fn check_alone(
     quorum: &Quorum,
     image: &MetadataImage,
     contents: &DataDirContents,
-    further: &AdditionalLogDirs,
+    additional: &AdditionalLogDirs,
 ) -> anyhow::Result<()> {
     let has_listener = !config.is_single_node();
     takeover::check_alone(&contents.root, image, quorum.voters(), config.node_id, has_listener)?;
@@ -331,7 +331,7 @@ fn check_alone(
              force-quorum` with the same options. Nothing was touched"
         );
     }
-    let applicant = applicant(config, contents.root.directory, Some(contents), further);
+    let applicant = applicant(config, contents.root.directory, Some(contents), additional);
     Ok(admission::check(image, &applicant)?)
 }
 
@@ -362,7 +362,7 @@ pub(super) fn run(
     let StartingBroker { config, data, status, space, .. } = starting;
     let root = &contents.root;
     let mut loaded =
-        load(config, controller, data, contents, &starting.further).map_err(in_dir(config))?;
+        load(config, controller, data, contents, &starting.additional).map_err(in_dir(config))?;
     if moved_quorum(config, controller, contents, &loaded).is_some() {
         loaded = move_vote(starting, controller, contents, loaded).map_err(in_dir(config))?;
     }

@@ -41,9 +41,9 @@ fn run_checks(config: &Config, result: &mut DryRun) -> anyhow::Result<()> {
         result.refusals.extend(lock_directory(&data, config).err());
     }
     let contents = inspect(&data, config).map_err(in_dir(config))?;
-    let further = AdditionalLogDirs::inspect(config, &data, contents.as_ref())?;
+    let additional = AdditionalLogDirs::inspect(config, &data, contents.as_ref())?;
     let absent = |AbsentDir { path, problem }: &AbsentDir| format!("{path} is offline: {problem}");
-    result.warnings.extend(further.absent.iter().map(absent));
+    result.warnings.extend(additional.absent.iter().map(absent));
     result.cluster_id = contents.as_ref().map(|it| it.root.cluster_id.clone());
     result.warnings.extend(contents.iter().flat_map(|it| it.root.warnings.clone()));
     if let Some((own, contents)) = config.controller.as_ref().zip(contents.as_ref()) {
@@ -51,7 +51,7 @@ fn run_checks(config: &Config, result: &mut DryRun) -> anyhow::Result<()> {
         if config.is_own_quorum() && !result.refusals.is_empty() {
             return Ok(());
         }
-        let loaded = super::controller::load(config, own, &data, contents, &further)
+        let loaded = super::controller::load(config, own, &data, contents, &additional)
             .map_err(in_dir(config))?;
         let warning =
             |name| format!("{METADATA_DIR}/{name} is damaged, and a start would replace it");
@@ -66,7 +66,7 @@ fn run_checks(config: &Config, result: &mut DryRun) -> anyhow::Result<()> {
         }
     }
     if config.is_broker && !config.is_own_quorum() {
-        result.warnings.extend(join::dry_run(config, &data, &further, contents.as_ref())?);
+        result.warnings.extend(join::dry_run(config, &data, &additional, contents.as_ref())?);
     }
     Ok(())
 }

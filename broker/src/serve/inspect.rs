@@ -31,7 +31,7 @@ pub(super) struct DataDirContents {
     /// Whether an Apache broker has run on it and Ringlog never has.
     pub is_takeover: bool,
     /// What the other brokers have told in earlier runs.
-    pub responses: RetentionReports,
+    pub retention_reports: RetentionReports,
     /// Whether Ringlog has formatted the directory for a controller, so it must have a metadata
     /// log.
     pub has_own_log: bool,
@@ -73,7 +73,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     {
         if files.meta.is_none() {
             let others = entries.iter().filter(|it| it.name != datadir::METADATA_DIR);
-            datadir::classify_further(&Vec::from_iter(others.cloned()))?;
+            datadir::classify_additional(&Vec::from_iter(others.cloned()))?;
             let cluster_id = former.identity.cluster_id.clone();
             let identity =
                 DataDirIdentity { cluster_id, ..DataDirIdentity::draw(&mut random_uuid) };
@@ -115,11 +115,11 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     // A further directory may have become the first. If it must not, that is refused later.
     let has = |name: &str| entries.iter().any(|entry| entry.name == name);
     let is_from_kafka = has_log || has(datadir::BOOTSTRAP_CHECKPOINT);
-    let was_further = ours.is_none() && has(DIRECTORIES) && !is_from_kafka;
-    let steps = datadir::controller_steps(ours.as_deref().or(was_further.then_some(&[])));
+    let was_additional = ours.is_none() && has(DIRECTORIES) && !is_from_kafka;
+    let steps = datadir::controller_steps(ours.as_deref().or(was_additional.then_some(&[])));
     let has_own_log = ours.is_some() && (steps.is_empty() || config.is_own_quorum());
     let knows_retention = has_own_log
-        || was_further
+        || was_additional
         || config.has_kafka_configuration
         || takeover::has_explicit_retention(&config.statics);
     let checked = match config.user() {
@@ -129,7 +129,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         }
     };
     checked?;
-    let responses = RetentionReports::parse(
+    let retention_reports = RetentionReports::parse(
         &read(data, RETENTION_REPORTS_FILE)?.unwrap_or_default(),
     )
     .map_err(|why| DataDirError::Damaged { file: RETENTION_REPORTS_FILE, why: why.to_string() })?;
@@ -153,7 +153,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         root,
         found,
         is_takeover,
-        responses,
+        retention_reports,
         has_own_log,
         was_controller,
         moved_from: former.map(|it| it.identity.directory),
@@ -167,18 +167,20 @@ pub(super) fn applicant(
     config: &Config,
     first: Uuid,
     contents: Option<&DataDirContents>,
-    further: &AdditionalLogDirs,
+    additional: &AdditionalLogDirs,
 ) -> JoiningBroker {
-    let found =
-        contents.map(|it| &it.found).into_iter().chain(further.usable.iter().map(|it| &it.found));
+    let found = contents
+        .map(|it| &it.found)
+        .into_iter()
+        .chain(additional.usable.iter().map(|it| &it.found));
     let partitions = found.flat_map(|it| it.partitions.iter().chain(&it.futures));
     let listener = config.listeners.iter().find(|it| it.name == config.cluster.listener);
     let unavailable =
-        further.missing.iter().map(|it| it.id).chain(config.lost_dirs.iter().copied());
+        additional.missing.iter().map(|it| it.id).chain(config.lost_dirs.iter().copied());
     JoiningBroker {
         node_id: config.node_id,
-        directories: further.ids(config, first),
-        unavailable: (!further.listed.is_empty()).then(|| unavailable.collect()),
+        directories: additional.ids(config, first),
+        unavailable: (!additional.listed.is_empty()).then(|| unavailable.collect()),
         listener: config.cluster.listener.clone(),
         protocol: listener.map(|it| it.protocol).unwrap_or_default(),
         loopback_address: config.cluster.misplaced_loopback.clone(),

@@ -130,7 +130,7 @@ impl RegisteringBroker {
         starting: &StartingBroker,
         contents: Option<DataDirContents>,
     ) -> anyhow::Result<RegisteringBroker> {
-        let StartingBroker { config, data, further, status, lock, .. } = starting;
+        let StartingBroker { config, data, additional, status, lock, .. } = starting;
         let incarnation = random_uuid();
         let own = config.controller.as_ref().zip(contents.as_ref());
         let run = |(own, contents)| controller::run(starting, own, contents, incarnation);
@@ -139,7 +139,7 @@ impl RegisteringBroker {
         let StartedMembership { thread, reports, cluster, directory } = start_membership(
             config,
             data,
-            further,
+            additional,
             contents.as_ref(),
             status,
             Some(BrokerProcess { incarnation_id: incarnation, controller: handle }),
@@ -179,11 +179,11 @@ impl RegisteringBroker {
 pub(super) fn dry_run(
     config: &Config,
     data: &DataDir,
-    further: &AdditionalLogDirs,
+    additional: &AdditionalLogDirs,
     contents: Option<&DataDirContents>,
 ) -> anyhow::Result<Vec<String>> {
     let status = Arc::<SharedStatus>::default();
-    let membership = start_membership(config, data, further, contents, &status, None)?;
+    let membership = start_membership(config, data, additional, contents, &status, None)?;
     loop {
         match membership.reports.recv_timeout(DRY_RUN_WAIT) {
             Ok(image) => {
@@ -207,7 +207,7 @@ pub(super) fn dry_run(
 fn start_membership(
     config: &Config,
     data: &DataDir,
-    further: &AdditionalLogDirs,
+    additional: &AdditionalLogDirs,
     contents: Option<&DataDirContents>,
     status: &Arc<SharedStatus>,
     process: Option<BrokerProcess>,
@@ -215,17 +215,17 @@ fn start_membership(
     let settings = config.cluster.clone();
     let root = contents.map(|it| &it.root);
     let cluster_id = root.map(|root| &root.cluster_id).or(config.cluster_id.as_ref());
-    let cluster_id = cluster_id.or(further.cluster_id()).cloned();
+    let cluster_id = cluster_id.or(additional.cluster_id()).cloned();
     let directory = root.map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
-    let applicant = applicant(config, directory, contents, further);
+    let applicant = applicant(config, directory, contents, additional);
     let is_dry_run = process.is_none();
     let BrokerProcess { incarnation_id, controller } = process.unwrap_or_default();
 
     // A directory that a registration leaves out counts as replaced, and its replicas as empty. So
     // an absent one is registered, and then reported as offline.
-    let absent: Vec<_> = further.missing.iter().map(|it| it.id).collect();
+    let absent: Vec<_> = additional.missing.iter().map(|it| it.id).collect();
     // Only the marker of a clean stop names a broker epoch.
-    let previous_epoch = further.clean_epoch(config, root);
+    let previous_epoch = additional.clean_epoch(config, root);
     let registration = BrokerRegistrationRequest {
         incarnation_id,
         previous_broker_epoch: previous_epoch.unwrap_or(-1),
@@ -248,7 +248,7 @@ fn start_membership(
         data: data.clone(),
         applicant: Some(Arc::new(applicant)),
         is_dry_run,
-        responses: contents.map(|it| it.responses.clone()).unwrap_or_default(),
+        retention_reports: contents.map(|it| it.retention_reports.clone()).unwrap_or_default(),
         // The leader would take a fetch with a voter's ids for that voter's acknowledgement.
         is_controller: config.controller.is_some() || contents.is_some_and(|it| it.was_controller),
         has_bucket: config.has_bucket(),

@@ -92,7 +92,7 @@ impl AdditionalLogDirs {
         let paths = config.log_dirs.iter().enumerate().filter(|_| config.is_broker);
         for (disk, path) in paths.filter(|(_, path)| **path != config.data_dir) {
             match inspect_one(config, disk, path) {
-                Ok(further) => dirs.usable.push(further),
+                Ok(additional) => dirs.usable.push(additional),
                 Err(LogDirProblem::Refused(why)) => return Err(refusal(path, why)),
                 Err(LogDirProblem::HasMetadata { cluster_id }) => {
                     let why = explain_metadata(config, first, contents, path, &cluster_id);
@@ -117,11 +117,11 @@ impl AdditionalLogDirs {
                 _ => dirs.note_absent(path, NOT_MOUNTED),
             }
         }
-        for further in std::mem::take(&mut dirs.usable) {
-            if further.root.is_none() && dirs.is_missing(further.data.root()) {
-                dirs.note_absent(further.data.root(), NOT_MOUNTED)
+        for additional in std::mem::take(&mut dirs.usable) {
+            if additional.root.is_none() && dirs.is_missing(additional.data.root()) {
+                dirs.note_absent(additional.data.root(), NOT_MOUNTED)
             } else {
-                dirs.usable.push(further)
+                dirs.usable.push(additional)
             }
         }
         dirs.check_given_up(config)?;
@@ -287,19 +287,20 @@ impl AdditionalLogDirs {
     /// # Errors
     /// Another broker has one of them, or no log directory is left.
     pub fn lock(&mut self, config: &Config) -> anyhow::Result<()> {
-        for mut further in std::mem::take(&mut self.usable) {
-            match try_writing(&further.data).and_then(|()| further.data.lock(datadir::LOCK)) {
-                Ok(None) => return Err(refusal(further.data.root(), LOCKED)),
+        for mut additional in std::mem::take(&mut self.usable) {
+            match try_writing(&additional.data).and_then(|()| additional.data.lock(datadir::LOCK)) {
+                Ok(None) => return Err(refusal(additional.data.root(), LOCKED)),
                 Ok(lock) => {
-                    further.lock = lock.map(Arc::new);
-                    self.usable.push(further);
+                    additional.lock = lock.map(Arc::new);
+                    self.usable.push(additional);
                 }
                 Err(error) => {
-                    let path = name(further.data.root());
-                    let listed = further.root.map(|_| ListedDirectory { id: further.id, path });
+                    let path = name(additional.data.root());
+                    let listed =
+                        additional.root.map(|_| ListedDirectory { id: additional.id, path });
                     self.missing.extend(listed);
                     self.note_absent(
-                        further.data.root(),
+                        additional.data.root(),
                         &format!("it cannot be written ({error})"),
                     );
                 }
@@ -329,8 +330,8 @@ impl AdditionalLogDirs {
     pub fn clean_epoch(&self, config: &Config, first: Option<&RootFiles>) -> Option<i64> {
         let first =
             config.log_dirs.contains(&config.data_dir).then(|| first.and_then(|it| it.clean));
-        let further = self.usable.iter().filter_map(|it| Some(it.root.as_ref()?.clean));
-        let epochs: Vec<_> = first.into_iter().chain(further).collect();
+        let additional = self.usable.iter().filter_map(|it| Some(it.root.as_ref()?.clean));
+        let epochs: Vec<_> = first.into_iter().chain(additional).collect();
         epochs
             .first()
             .copied()
@@ -414,7 +415,7 @@ fn inspect_one(
     let unreadable = |error| LogDirProblem::Unreadable(anyhow!("it cannot be read ({error})"));
     let data = DataDir::create(path).map_err(unreadable)?;
     let entries = list(&data).map_err(unreadable)?;
-    let kind = datadir::classify_further(&entries);
+    let kind = datadir::classify_additional(&entries);
     if kind.is_err() && was_used(&entries) {
         return Err(LogDirProblem::LacksIdentity(identity::explain_missing(config, &data)));
     }

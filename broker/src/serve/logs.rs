@@ -88,17 +88,17 @@ fn partition_of(live: &LivePartition) -> TopicPartition {
 pub(super) fn open(
     config: &Config,
     first: LockedDir,
-    mut further: AdditionalLogDirs,
+    mut additional: AdditionalLogDirs,
     image: &MetadataImage,
     placement: &ShardPlacement,
     progress: &LogLoadingProgress<'_>,
 ) -> anyhow::Result<OpenedLogs> {
     let metadata = first.data.clone();
     let first_id = first.root.directory;
-    let (open, roots) = prepare(config, first, std::mem::take(&mut further.usable), image)?;
+    let (open, roots) = prepare(config, first, std::mem::take(&mut additional.usable), image)?;
     let assignments = DirAssignments::new(open.len(), config.shards);
-    let mut dirs = LogDirs::new(open, std::mem::take(&mut further.absent), assignments);
-    let has_absent = !dirs.absent.is_empty() || !further.missing.is_empty();
+    let mut dirs = LogDirs::new(open, std::mem::take(&mut additional.absent), assignments);
+    let has_absent = !dirs.absent.is_empty() || !additional.missing.is_empty();
     let listings = dirs.open.iter().map(|dir| LogDirListing::read(&dir.data).map_err(in_dir(dir)));
     let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
     for ((dir, root), listing) in dirs.open.iter().zip(&roots).zip(&listings) {
@@ -112,8 +112,8 @@ pub(super) fn open(
         journals::complete_duplicates(dir, root, listing, &replicas).map_err(in_dir(dir))?;
     }
     copies::set_duplicates_aside(&dirs.open, &mut listings, image, config)?;
-    copies::check_absent(&dirs.open, &listings, &further.missing, image, config.node_id)?;
-    let has_given_up = gives_up_directories(config, &further.listed, &dirs);
+    copies::check_absent(&dirs.open, &listings, &additional.missing, image, config.node_id)?;
+    let has_given_up = gives_up_directories(config, &additional.listed, &dirs);
     if has_given_up {
         copies::keep_replaced_logs(&dirs.open, &mut listings, image, config.node_id)?;
     }
@@ -139,11 +139,11 @@ pub(super) fn open(
         placement.place(topic, &[], |_| false)[topic_partition.index as usize]
     };
     let may_create = |live: &LivePartition| !has_absent && !settled.unproven.contains(&live.dir);
-    let homeless = assign_dirs(config, &dirs, &mut recovered, image, shard_of, may_create);
+    let unassigned = assign_dirs(config, &dirs, &mut recovered, image, shard_of, may_create);
     let mut is_intact = !has_given_up;
     let first =
         ListedDirectory { id: first_id, path: absolute(&config.data_dir).display().to_string() };
-    save_list(&mut dirs, first, &metadata, further.missing, homeless.is_empty())?;
+    save_list(&mut dirs, first, &metadata, additional.missing, unassigned.is_empty())?;
     for (dir, it) in dirs.open.iter().zip(&mut recovered) {
         is_intact &= forget_lost_logs(&dir.data, it).map_err(in_dir(dir))?;
     }
@@ -161,7 +161,7 @@ pub(super) fn open(
         dirs.assignments().request(topic_partition, dir);
     }
     let mut logs: Vec<Vec<_>> = (0..config.shards).map(|_| Vec::new()).collect();
-    for log in opened.into_iter().chain(homeless) {
+    for log in opened.into_iter().chain(unassigned) {
         logs[shard_of(log.topic_partition)].push(log);
     }
     Ok(OpenedLogs { dirs, logs, ends, is_intact })
@@ -197,14 +197,14 @@ fn gives_up_directories(config: &Config, listed: &[ListedDirectory], dirs: &LogD
 fn prepare(
     config: &Config,
     first: LockedDir,
-    further: Vec<AdditionalLogDir>,
+    additional: Vec<AdditionalLogDir>,
     image: &MetadataImage,
 ) -> anyhow::Result<(Vec<LogDir>, Vec<RootFiles>)> {
     let mut all = BTreeMap::new();
-    for it in further {
+    for it in additional {
         let disk = it.disk;
         let path = it.data.root().display().to_string();
-        all.insert(disk, prepare_further(config, it, image).context(path)?);
+        all.insert(disk, prepare_additional(config, it, image).context(path)?);
     }
     match config.log_dirs.iter().position(|path| *path == config.data_dir) {
         Some(disk) => _ = all.insert(disk, first),
@@ -230,12 +230,12 @@ fn prepare(
     Ok(all.into_iter().map(log_dir).unzip())
 }
 
-fn prepare_further(
+fn prepare_additional(
     config: &Config,
-    further: AdditionalLogDir,
+    additional: AdditionalLogDir,
     image: &MetadataImage,
 ) -> anyhow::Result<LockedDir> {
-    let AdditionalLogDir { data, id, root, lock, .. } = further;
+    let AdditionalLogDir { data, id, root, lock, .. } = additional;
     let volume = data.volume().map(Arc::new)?;
     let space = Arc::new(DiskSpace::new(data.clone()));
     space.release_if_short();
@@ -247,7 +247,7 @@ fn prepare_further(
         None => {
             let identity =
                 DataDirIdentity { cluster_id: image.cluster_id.to_string(), directory: id };
-            let format = several::further_format_step(config.node_id, identity);
+            let format = several::additional_format_step(config.node_id, identity);
             run_steps(&data, &[datadir::blank_step(), format])?;
             tracing::info!(dir = %data.root().display(), %id, "formatted a new log directory");
             root_files::read_root(&data, config)?
@@ -314,7 +314,7 @@ fn assign_dirs(
     }
     let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
     let mut created = BTreeSet::new();
-    let mut homeless = Vec::new();
+    let mut unassigned = Vec::new();
     for live in recovered[0].live.iter().filter(|it| dirs.dir_of(partition_of(it)).is_none()) {
         let topic_partition = partition_of(live);
         if may_create(live)
@@ -331,7 +331,7 @@ fn assign_dirs(
                 tracing::error!(partition = live.dir, "{what}");
             }
         } else {
-            homeless.push(OpenedLog {
+            unassigned.push(OpenedLog {
                 topic_partition,
                 dir: None,
                 hint: RecoveryHint::default(),
@@ -344,7 +344,7 @@ fn assign_dirs(
     for it in recovered {
         it.live.retain(|live| live.exists || created.contains(&partition_of(live)));
     }
-    homeless
+    unassigned
 }
 
 /// Stores the list of directories in each of them. A `missing` one that has left `log.dirs` is
@@ -366,11 +366,12 @@ fn save_list(
     for dir in &dirs.absent {
         tracing::error!(dir = dir.path, "a log directory is offline: {}", dir.problem);
     }
-    let further = dirs.open.iter().filter(|dir| dir.id != first.id);
-    let listed = further.clone().map(|dir| ListedDirectory { id: dir.id, path: dir.path.clone() });
+    let additional = dirs.open.iter().filter(|dir| dir.id != first.id);
+    let listed =
+        additional.clone().map(|dir| ListedDirectory { id: dir.id, path: dir.path.clone() });
     let step = ListedDirectory::step(&[vec![first.clone()], listed.collect(), missing].concat());
     let wanted = if let FileOperation::Replace(_, bytes) = &step { Some(bytes) } else { None };
-    for data in [metadata].into_iter().chain(further.map(|dir| &dir.data)) {
+    for data in [metadata].into_iter().chain(additional.map(|dir| &dir.data)) {
         if root_files::read(data, DIRECTORIES)?.as_ref() != wanted {
             run_steps(data, std::slice::from_ref(&step))?;
         }

@@ -314,7 +314,7 @@ impl Acl {
             let found = choices.into_iter().find(|(name, _)| *name == word);
             found.map(|it| it.1).ok_or_else(|| Error::invalid(format!("{word:?} is not valid")))
         };
-        let kind = ResourceKind::EACH.into_iter().find(|it| format!("{it:?}") == self.resource);
+        let kind = ResourceKind::named(&self.resource);
         Ok(DeleteAclsFilter {
             resource_type_filter: kind.ok_or(Error::invalid("the resource has no valid type"))?
                 as i8,
@@ -344,7 +344,7 @@ fn row(numbers: [i8; 4], texts: [&str; 3]) -> Acl {
     let [kind, pattern_type, code, permission] = numbers;
     let [name, principal, host] = texts.map(String::from);
     Acl {
-        resource: ResourceKind::from_code(kind).map_or(kind.to_string(), |it| format!("{it:?}")),
+        resource: ResourceKind::from_code(kind).map_or(kind.to_string(), |kind| kind.name().into()),
         name,
         pattern: if pattern_type == PREFIXED { "prefixed" } else { "literal" }.into(),
         principal,

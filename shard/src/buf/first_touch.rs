@@ -41,16 +41,18 @@ impl Prefaulter {
         let thread = std::thread::Builder::new().name("ringlog-memory".into());
         thread.stack_size(STACK_BYTES).spawn(move || {
             lower_priority();
-            let mut pace = CpuShareMeter::start();
-            // The time without work does not count as time without a core.
-            let wait =
-                |pace: &mut CpuShareMeter| queue.recv().inspect(|_| *pace = CpuShareMeter::start());
-            while let Ok(()) = queue.try_recv().or_else(|_| wait(&mut pace)) {
+            let mut meter = CpuShareMeter::start();
+            loop {
+                if queue.try_recv().is_err() {
+                    let Ok(()) = queue.recv() else { return };
+                    // The time without work does not count as time without a core.
+                    meter = CpuShareMeter::start();
+                }
                 while let Some(at) = touch_next(&shared, wanted.load(Relaxed)) {
                     if done.send(at).is_err() {
                         return;
                     }
-                    pace.yield_to_busy_shard();
+                    meter.yield_to_busy_shard();
                 }
             }
         })?;

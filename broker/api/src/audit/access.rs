@@ -30,7 +30,7 @@ impl Display for AclResource<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Acl { resource_type, resource_name, .. } = self.0;
         match ResourceKind::from_code(*resource_type) {
-            Some(kind) => write!(out, "{kind:?}:{resource_name}"),
+            Some(kind) => write!(out, "{}:{resource_name}", kind.name()),
             None => write!(out, "{}:{resource_name}", unnamed(*resource_type)),
         }
     }

@@ -103,7 +103,7 @@ pub struct MembershipStart {
     /// Whether the thread only reports that decision, with the image, and never registers.
     pub is_dry_run: bool,
     /// What other brokers have told about their settings in earlier runs.
-    pub responses: RetentionReports,
+    pub retention_reports: RetentionReports,
     /// Whether a controller may have this broker's node id, because the node has or had both roles.
     pub is_controller: bool,
     /// Whether the broker has `--remote-storage`.
@@ -212,7 +212,7 @@ impl MembershipThread {
             retention_checker: RetentionChecker::new(
                 node_id,
                 start.data.clone(),
-                start.responses.clone(),
+                start.retention_reports.clone(),
             ),
             watchdog: WriteHealthWatchdog::new(node_id, start.shards, start.log_dirs.len()),
             directories: DirAssignmentTracker::new(node_id, start.log_dirs.clone(), has_bucket),

@@ -54,18 +54,18 @@ pub struct RetentionChecker {
 }
 
 impl RetentionChecker {
-    /// `responses` are those in the file in `data`.
-    pub fn new(node_id: i32, data: DataDir, responses: RetentionReports) -> RetentionChecker {
+    /// `reports` are those in the file in `data`.
+    pub fn new(node_id: i32, data: DataDir, reports: RetentionReports) -> RetentionChecker {
         RetentionChecker {
             link: OutgoingLink::to_broker("settings", node_id),
             reachability: Reachability::new(node_id),
             had_plan: false,
-            retention_check: RetentionCheck::new(node_id, responses.clone()),
+            retention_check: RetentionCheck::new(node_id, reports.clone()),
             turn: None,
             has_news: true,
             published: Arc::new(RetentionHolds::before_check()),
             data,
-            saved: Some(responses),
+            saved: Some(reports),
             is_saving: false,
             has_failed: false,
         }
@@ -172,14 +172,14 @@ impl RetentionChecker {
     }
 
     fn save(&mut self, reactor: &mut MembershipReactor) {
-        let responses = self.retention_check.responses();
-        if self.is_saving || self.saved.as_ref() == Some(responses) {
+        let reports = self.retention_check.reports();
+        if self.is_saving || self.saved.as_ref() == Some(reports) {
             return;
         }
-        self.saved = Some(responses.clone());
+        self.saved = Some(reports.clone());
         self.is_saving = true;
         let data = self.data.clone();
-        let text = responses.render();
+        let text = reports.render();
         reactor.blocking(Box::new(move || {
             MembershipMessage::RetentionReportsSaved(
                 data.replace(RETENTION_REPORTS_FILE, text.as_bytes()),

@@ -420,16 +420,10 @@ impl Controller {
         out: &mut Batches,
     ) -> Result<(), BalancingObstacle> {
         let image = self.image();
-        let is_current = |it: &&PartitionMove| {
-            let now =
-                image.topic_named(&it.topic).and_then(|topic| topic.partitions.get(&it.index));
-            let is_running = |id| image.brokers.get(&id).is_some_and(|it| it.is_active());
-            now.is_some_and(|now| now.replicas == it.from) && it.added().all(is_running)
-        };
         let mut batch = PartitionChangeBatch::default();
         let mut refusal = None;
         for PartitionMove { topic, index, to, .. } in
-            round.moves.iter().filter(is_current).take(MOVES_MAX)
+            round.moves.iter().filter(|planned| is_still_valid(image, planned)).take(MOVES_MAX)
         {
             let asked =
                 ReassignablePartition { partition_index: *index, replicas: Some(to.clone()) };
@@ -569,4 +563,14 @@ impl Controller {
         let changes = ConfigChanges { resources, ..ConfigChanges::default() };
         self.alter_configs(now_ms, &changes, out).into_iter().collect()
     }
+}
+
+/// Whether nothing has overtaken a move while its plan was being made.
+fn is_still_valid(image: &MetadataImage, planned: &PartitionMove) -> bool {
+    let topic = image.topic_named(&planned.topic);
+    let Some(partition) = topic.and_then(|topic| topic.partitions.get(&planned.index)) else {
+        return false;
+    };
+    partition.replicas == planned.from
+        && planned.added().all(|id| image.brokers.get(&id).is_some_and(|broker| broker.is_active()))
 }

@@ -81,6 +81,23 @@ impl ResourceKind {
         ResourceKind::EACH.into_iter().find(|it| *it as i8 == code)
     }
 
+    /// The kind's name, as Kafka's tools print it.
+    pub fn name(self) -> &'static str {
+        match self {
+            ResourceKind::Topic => "Topic",
+            ResourceKind::Group => "Group",
+            ResourceKind::Cluster => "Cluster",
+            ResourceKind::TransactionalId => "TransactionalId",
+            ResourceKind::DelegationToken => "DelegationToken",
+            ResourceKind::User => "User",
+        }
+    }
+
+    /// The kind with this [name](ResourceKind::name).
+    pub fn named(name: &str) -> Option<ResourceKind> {
+        ResourceKind::EACH.into_iter().find(|kind| kind.name() == name)
+    }
+
     /// The operations that apply to resources of this kind.
     pub fn operations(self) -> &'static [AclOperation] {
         use AclOperation::*;
@@ -150,6 +167,6 @@ impl<'a> Resource<'a> {
 
 impl fmt::Display for Resource<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{:?}:{}", self.kind, self.name)
+        write!(out, "{}:{}", self.kind.name(), self.name)
     }
 }

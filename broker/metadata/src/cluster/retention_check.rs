@@ -44,11 +44,11 @@ impl RetentionReports {
     /// # Errors
     /// Names the line that cannot be read.
     pub fn parse(bytes: &[u8]) -> Result<RetentionReports, UnreadableLine> {
-        let mut responses = RetentionReports::default();
+        let mut reports = RetentionReports::default();
         for line in String::from_utf8_lossy(bytes).lines().filter(|it| !it.starts_with('#')) {
-            responses.parse_line(line).ok_or_else(|| UnreadableLine(line.into()))?;
+            reports.parse_line(line).ok_or_else(|| UnreadableLine(line.into()))?;
         }
-        Ok(responses)
+        Ok(reports)
     }
 
     fn parse_line(&mut self, line: &str) -> Option<()> {
@@ -79,7 +79,7 @@ impl RetentionReports {
 /// The progress of the retention check.
 pub struct RetentionCheck {
     node_id: i32,
-    responses: RetentionReports,
+    reports: RetentionReports,
     /// The broker epoch in which each broker has answered in the current round.
     answered_epochs: BTreeMap<i32, i64>,
     round_began_ms: i64,
@@ -90,12 +90,12 @@ pub struct RetentionCheck {
 }
 
 impl RetentionCheck {
-    /// A retention check of broker `node_id` that continues from the `responses` of its earlier
+    /// A retention check of broker `node_id` that continues from the `reports` of its earlier
     /// runs.
-    pub fn new(node_id: i32, responses: RetentionReports) -> RetentionCheck {
+    pub fn new(node_id: i32, reports: RetentionReports) -> RetentionCheck {
         RetentionCheck {
             node_id,
-            responses,
+            reports,
             answered_epochs: BTreeMap::new(),
             round_began_ms: 0,
             last_chosen: -1,
@@ -104,8 +104,8 @@ impl RetentionCheck {
     }
 
     /// All answers so far.
-    pub fn responses(&self) -> &RetentionReports {
-        &self.responses
+    pub fn reports(&self) -> &RetentionReports {
+        &self.reports
     }
 
     /// Lets all running brokers be asked again.
@@ -170,13 +170,13 @@ impl RetentionCheck {
         for guarded in GuardedRetentionSetting::ALL {
             if let Some((name, value)) = guarded.names().into_iter().find_map(value_of)
                 && guarded.keeps_more(name, value)
-                && self.responses.findings.get(&guarded).is_none_or(|it| it.broker == broker)
+                && self.reports.findings.get(&guarded).is_none_or(|it| it.broker == broker)
             {
                 let value = value.replace(char::is_control, "");
-                self.responses.findings.insert(guarded, RetentionMismatch { broker, name, value });
+                self.reports.findings.insert(guarded, RetentionMismatch { broker, name, value });
             }
         }
-        self.responses.brokers.insert(broker);
+        self.reports.brokers.insert(broker);
         self.answered_epochs.insert(broker, epoch);
         true
     }
@@ -190,14 +190,14 @@ impl RetentionCheck {
         };
         let awaited = image.brokers.values().filter(|it| {
             it.id != self.node_id
-                && !self.responses.brokers.contains(&it.id)
+                && !self.reports.brokers.contains(&it.id)
                 && (!it.fenced || has_replicas(it.id))
         });
         let since_ms = |id| self.awaited_since_ms.get(&id).copied().unwrap_or(now_ms);
         self.awaited_since_ms = awaited.map(|it| (it.id, since_ms(it.id))).collect();
         let overdue = self.awaited_since_ms.iter().filter(|(_, at)| now_ms - **at >= OVERDUE_MS);
         RetentionHolds {
-            findings: self.responses.findings.clone(),
+            findings: self.reports.findings.clone(),
             is_incomplete: !self.awaited_since_ms.is_empty(),
             overdue: overdue.map(|(id, _)| *id).collect(),
         }

@@ -87,7 +87,7 @@ impl LogManager {
     pub fn adopt(&mut self, cx: &mut Context<'_>, log: OpenedLog) {
         let OpenedLog { topic_partition, dir, hint, opened, leftover, is_suspect } = log;
         let Some(dir) = dir else {
-            return self.leave_homeless(cx, topic_partition, OfflineCause::DirectoryAbsent);
+            return self.leave_without_dir(cx, topic_partition, OfflineCause::DirectoryAbsent);
         };
         if is_suspect {
             self.suspects.insert(topic_partition);
@@ -99,7 +99,7 @@ impl LogManager {
         self.place_opened(cx, dir, topic_partition, hint, opened);
     }
 
-    fn leave_homeless(
+    fn leave_without_dir(
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
@@ -115,7 +115,7 @@ impl LogManager {
             cx.shared.dirs.choose(topic_partition, cx.metadata.shard, cx.metadata.config_sources())
         else {
             self.unplaced.insert(topic_partition);
-            return self.leave_homeless(cx, topic_partition, OfflineCause::NoDirectory);
+            return self.leave_without_dir(cx, topic_partition, OfflineCause::NoDirectory);
         };
         cx.metadata.set_location(topic_partition, PartitionLocation::Opening);
         self.closed[dir].create(topic_partition);

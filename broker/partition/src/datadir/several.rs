@@ -59,7 +59,7 @@ impl ListedDirectory {
 }
 
 /// The step that formats an empty directory which only holds logs.
-pub fn further_format_step(node_id: i32, identity: DataDirIdentity) -> FileOperation {
+pub fn additional_format_step(node_id: i32, identity: DataDirIdentity) -> FileOperation {
     FileOperation::Replace(META_PROPERTIES.into(), identity.meta_properties(node_id))
 }
 

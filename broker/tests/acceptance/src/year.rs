@@ -117,7 +117,9 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
                 report.notes.insert(0, format!("{:.1?}", began.elapsed()));
                 let references = of_kafka.entry(episode).or_default();
                 report.judge(kind, references, &mut promises);
-                references.extend((kind == Kind::Kafka).then_some(report));
+                if kind == Kind::Kafka {
+                    references.push(report);
+                }
             }
         }
     }

@@ -107,7 +107,7 @@ impl AclsArgs {
         let is_named = |resource: &Resource<'_>| {
             let is_prefixed = self.resource_pattern_type == PatternType::Prefixed
                 && resource.kind != ResourceKind::Cluster;
-            format!("{:?}", resource.kind) == acl.resource
+            Some(resource.kind) == ResourceKind::named(&acl.resource)
                 && resource.name == acl.name
                 && is_prefixed == (acl.pattern == "prefixed")
         };

@@ -23,25 +23,26 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<String, Partitions> {
     for topic in group.members.values().flat_map(|member| &member.subscribed) {
         *subscribers.entry(*topic).or_default() += 1;
     }
-    let mut cuts: BTreeMap<Uuid, RangeCursor> = BTreeMap::new();
+    let mut cursors: BTreeMap<Uuid, RangeCursor> = BTreeMap::new();
     for (topic, members) in subscribers {
         let count = group.topics[&topic];
-        cuts.insert(topic, RangeCursor { quota: count / members, extra: count % members, next: 0 });
+        cursors
+            .insert(topic, RangeCursor { quota: count / members, extra: count % members, next: 0 });
     }
     let mut assignment = BTreeMap::new();
     for (id, member) in in_order(group) {
         let mut partitions = Partitions::new();
         for topic in &member.subscribed {
-            let cut = cuts.get_mut(topic).expect("a subscribed topic has its cut");
-            let mut size = cut.quota;
-            if cut.extra > 0 {
+            let cursor = cursors.get_mut(topic).expect("a subscribed topic has its cut");
+            let mut size = cursor.quota;
+            if cursor.extra > 0 {
                 size += 1;
-                cut.extra -= 1;
+                cursor.extra -= 1;
             }
             if size > 0 {
-                partitions.insert(*topic, (cut.next..cut.next + size).collect());
+                partitions.insert(*topic, (cursor.next..cursor.next + size).collect());
             }
-            cut.next += size;
+            cursor.next += size;
         }
         assignment.insert(id.clone(), partitions);
     }

@@ -201,8 +201,8 @@ fn each_default_that_keeps_less_is_held_until_it_is_set() {
             "{name}"
         );
         let mut retention_check = surveyed(&[(name, more)]);
-        let saved = RetentionReports::parse(retention_check.responses().render().as_bytes());
-        assert_eq!(saved.as_ref(), Ok(retention_check.responses()), "{name}");
+        let saved = RetentionReports::parse(retention_check.reports().render().as_bytes());
+        assert_eq!(saved.as_ref(), Ok(retention_check.reports()), "{name}");
 
         let holds = retention_check.holds(0, &image);
         assert_eq!(running(&holds, sources), std::array::from_fn(|at| Some(at) != held), "{name}");
