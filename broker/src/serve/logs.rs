@@ -1,8 +1,12 @@
-//! Opens the log of every replica at a start, in whichever log directory it is.
+//! Opens the log of every replica at a start, in whichever log directory it is. [`open`] has the
+//! steps in their order.
 //!
-//! First the moves that a crash has interrupted are [settled](super::copies). Then each directory
-//! finishes its deletions and replays its journals. A replica that is in none of them is created,
-//! unless it may be in a directory that is absent.
+//! The *first* directory has the node's metadata, and the others are *additional*. A directory is
+//! *absent* if the broker has had it and cannot use it now, usually because a disk is not mounted.
+//!
+//! Invariants:
+//! - A replica that is in no directory is created empty only if it cannot be in an absent one.
+//! - The journals are replayed only when it is settled which log of a replica counts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -31,15 +35,16 @@ use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{LookBack, OpenError, RecoveryHint};
 use ringlog_wire::Uuid;
 
-use super::copies::{self, LogDirListing};
+use super::copies::{self, LogDirListing, SettledMoves};
 use super::journals::{self, ReplayedJournals, ReplicaLocations};
 use super::log_dirs::{AdditionalLogDir, AdditionalLogDirs, absent};
 use super::progress::{DISK_THREADS, LogLoadingProgress, OpeningDisk};
 use super::steps::run_steps;
 use super::{inspect, root_files};
 
-/// Bytes of all logs together that are read once more at a start for what the snapshots of their
-/// producers leave out: a second or two. A clean stop leaves a file that says it.
+/// Kafka's snapshots have only the last batch of each producer, so after a crash the logs are read
+/// backwards to find the earlier ones. This limits the bytes of all logs together, to a second or
+/// two of reading. A clean stop saves those batches in a file instead.
 const LOOK_BACK_BYTES_MAX: u64 = 1 << 30;
 
 /// By topic and partition.
@@ -65,6 +70,15 @@ pub(super) struct OpenedLogs {
     pub is_intact: bool,
 }
 
+/// Whether disks are missing that may have had logs.
+#[derive(Clone, Copy)]
+struct DiskGaps {
+    /// A directory is absent, and may come back.
+    has_absent: bool,
+    /// With `--lost-dirs`, the operator has said that a directory will not come back.
+    has_given_up: bool,
+}
+
 /// A log directory whose journals have been replayed.
 struct RecoveredDir {
     root: RootFiles,
@@ -72,7 +86,7 @@ struct RecoveredDir {
     replayed: ReplayedJournals,
     /// The topic of each partition's directory that was found.
     ids: BTreeMap<String, Uuid>,
-    /// The replicas that are here, and those that are not, which do not `exist`.
+    /// All replicas of this node. Those that are in this directory have `exists` set.
     live: Vec<LivePartition>,
 }
 
@@ -88,77 +102,54 @@ fn partition_of(live: &LivePartition) -> TopicPartition {
 pub(super) fn open(
     config: &Config,
     first: LockedDir,
-    mut additional: AdditionalLogDirs,
+    additional: AdditionalLogDirs,
     image: &MetadataImage,
     placement: &ShardPlacement,
     progress: &LogLoadingProgress<'_>,
 ) -> anyhow::Result<OpenedLogs> {
+    let AdditionalLogDirs { usable, absent, listed, missing } = additional;
     let metadata = first.data.clone();
-    let first_id = first.root.directory;
-    let (open, roots) = prepare(config, first, std::mem::take(&mut additional.usable), image)?;
+    let first_path = absolute(&config.data_dir).display().to_string();
+    let first_listed = ListedDirectory { id: first.root.directory, path: first_path };
+    let (open, roots) = prepare(config, first, usable, image)?;
     let assignments = DirAssignments::new(open.len(), config.shards);
-    let mut dirs = LogDirs::new(open, std::mem::take(&mut additional.absent), assignments);
-    let has_absent = !dirs.absent.is_empty() || !additional.missing.is_empty();
-    let listings = dirs.open.iter().map(|dir| LogDirListing::read(&dir.data).map_err(in_dir(dir)));
-    let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
-    for ((dir, root), listing) in dirs.open.iter().zip(&roots).zip(&listings) {
-        if root.clean.is_none() {
-            super::late_writes::wait(&dir.data, listing);
-        }
-    }
-    let settled = copies::settle(&dirs.open, &mut listings, image, config.node_id)?;
-    let replicas = ReplicaLocations::find(&dirs.open, &listings, has_absent, image, config.node_id);
-    for ((dir, root), listing) in dirs.open.iter().zip(&roots).zip(&listings) {
-        journals::complete_duplicates(dir, root, listing, &replicas).map_err(in_dir(dir))?;
-    }
-    copies::set_duplicates_aside(&dirs.open, &mut listings, image, config)?;
-    copies::check_absent(&dirs.open, &listings, &additional.missing, image, config.node_id)?;
-    let has_given_up = gives_up_directories(config, &additional.listed, &dirs);
-    if has_given_up {
-        copies::keep_replaced_logs(&dirs.open, &mut listings, image, config.node_id)?;
-    }
-    let replicas = ReplicaLocations::find(&dirs.open, &listings, has_absent, image, config.node_id);
-    let recover = |((dir, root), mut listing): ((&LogDir, RootFiles), LogDirListing)| {
-        if has_absent {
-            listing.found.deleted.clear();
-        }
-        recover(config, dir, root, listing, &replicas, image, &metadata).map_err(in_dir(dir))
+    let mut dirs = LogDirs::new(open, absent, assignments);
+    let gaps = DiskGaps {
+        has_absent: !dirs.absent.is_empty() || !missing.is_empty(),
+        has_given_up: gives_up_directories(config, &listed, &dirs),
     };
-    let recovered = dirs.open.iter().zip(roots).zip(listings).map(recover);
-    let mut recovered = recovered.collect::<Result<Vec<_>, _>>()?;
 
-    if let Ok(saved) = dirs.open[DirIndex::FIRST].data.read_file(SHARDS)
-        && !placement.restore(&String::from_utf8_lossy(&saved), image)
-    {
-        let why = "is for another number of shards, or damaged";
-        tracing::info!("{SHARDS} {why}, so the partitions are placed anew");
-    }
-    let shard_of = |topic_partition: TopicPartition| {
-        let topic =
-            image.topic(topic_partition.topic).expect("only the logs of the image are opened");
-        placement.place(topic, &[], |_| false)[topic_partition.index as usize]
-    };
-    let may_create = |live: &LivePartition| !has_absent && !settled.unproven.contains(&live.dir);
+    // 1. Find the one log of each replica, and give it the records in the journals.
+    let mut listings = list_dirs(&dirs.open, &roots)?;
+    let moves = settle_copies(config, &dirs.open, &roots, &mut listings, &missing, gaps, image)?;
+    let mut recovered = recover_dirs(config, &dirs.open, roots, listings, gaps, image, &metadata)?;
+
+    // 2. Give each replica its shard and its directory.
+    restore_placement(&dirs, placement, image);
+    let shard_of = |topic_partition| place(placement, image, topic_partition);
+    let may_create = |live: &LivePartition| !gaps.has_absent && !moves.unproven.contains(&live.dir);
     let unassigned = assign_dirs(config, &dirs, &mut recovered, image, shard_of, may_create);
-    let mut is_intact = !has_given_up;
-    let first =
-        ListedDirectory { id: first_id, path: absolute(&config.data_dir).display().to_string() };
-    save_list(&mut dirs, first, &metadata, additional.missing, unassigned.is_empty())?;
-    for (dir, it) in dirs.open.iter().zip(&mut recovered) {
-        is_intact &= forget_lost_logs(&dir.data, it).map_err(in_dir(dir))?;
-    }
+    save_list(&mut dirs, first_listed, &metadata, missing, unassigned.is_empty())?;
 
+    // 3. Open the logs. A new log must not meet the checkpoints of a lost one with its name.
+    let mut is_intact = !gaps.has_given_up;
+    for (dir, recovered) in dirs.open.iter().zip(&mut recovered) {
+        is_intact &= forget_lost_logs(&dir.data, recovered).map_err(in_dir(dir))?;
+    }
     let opened = open_logs(config, &dirs, &recovered, image, progress)?;
     is_intact &= opened.iter().all(|log| has_all_records(log, image));
     report_epochs_ahead(&opened, image);
+
+    // 4. Record the outcome, and hand the logs to their shards.
     let mut ends = Vec::new();
-    for (at, (dir, it)) in DirIndex::enumerate(dirs.open.iter().zip(&recovered)) {
-        let here = opened.iter().filter(|log| log.dir == Some(at));
-        ends.extend(write_recovery_points(&dir.data, &it.root, image, here).map_err(in_dir(dir))?);
+    for (index, (dir, recovered)) in DirIndex::enumerate(dirs.open.iter().zip(&recovered)) {
+        let here = opened.iter().filter(|log| log.dir == Some(index));
+        let saved = write_recovery_points(&dir.data, &recovered.root, image, here);
+        ends.extend(saved.map_err(in_dir(dir))?);
         dir.space.measure(false);
     }
-    for (topic_partition, dir) in settled.resumed {
-        dirs.assignments().request(topic_partition, dir);
+    for (topic_partition, target) in moves.resumed {
+        dirs.assignments().request(topic_partition, target);
     }
     let mut logs: Vec<Vec<_>> = (0..config.shards).map(|_| Vec::new()).collect();
     for log in opened.into_iter().chain(unassigned) {
@@ -167,9 +158,90 @@ pub(super) fn open(
     Ok(OpenedLogs { dirs, logs, ends, is_intact })
 }
 
+/// Lists each directory, and waits until nothing changes its files any more.
+fn list_dirs(dirs: &[LogDir], roots: &[RootFiles]) -> anyhow::Result<Vec<LogDirListing>> {
+    let mut listings = Vec::new();
+    for (dir, root) in dirs.iter().zip(roots) {
+        let listing = LogDirListing::read(&dir.data).map_err(in_dir(dir))?;
+        // The direct writes of a killed process can still be on their way.
+        if root.clean.is_none() {
+            super::late_writes::wait(&dir.data, &listing);
+        }
+        listings.push(listing);
+    }
+    Ok(listings)
+}
+
+/// Leaves at most one log of each replica in the `listings`. A replica has two if a crash has
+/// interrupted its move, or if a disk has returned with an outdated log.
+fn settle_copies(
+    config: &Config,
+    dirs: &[LogDir],
+    roots: &[RootFiles],
+    listings: &mut [LogDirListing],
+    missing: &[ListedDirectory],
+    gaps: DiskGaps,
+    image: &MetadataImage,
+) -> anyhow::Result<SettledMoves> {
+    let node_id = config.node_id;
+    let moves = copies::settle(dirs, listings, image, node_id)?;
+    // Two logs can be compared only when both have the records from their journals.
+    let replicas = ReplicaLocations::find(dirs, listings, gaps.has_absent, image, node_id);
+    for ((dir, root), listing) in dirs.iter().zip(roots).zip(&*listings) {
+        journals::complete_duplicates(dir, root, listing, &replicas).map_err(in_dir(dir))?;
+    }
+    copies::set_duplicates_aside(dirs, listings, image, config)?;
+    copies::check_absent(dirs, listings, missing, image, node_id)?;
+    if gaps.has_given_up {
+        copies::keep_replaced_logs(dirs, listings, image, node_id)?;
+    }
+    Ok(moves)
+}
+
+/// Runs [`recover`] in each directory. `metadata` is the first one.
+fn recover_dirs(
+    config: &Config,
+    dirs: &[LogDir],
+    roots: Vec<RootFiles>,
+    listings: Vec<LogDirListing>,
+    gaps: DiskGaps,
+    image: &MetadataImage,
+    metadata: &DataDir,
+) -> anyhow::Result<Vec<RecoveredDir>> {
+    let replicas = ReplicaLocations::find(dirs, &listings, gaps.has_absent, image, config.node_id);
+    let mut recovered = Vec::new();
+    for ((dir, root), mut listing) in dirs.iter().zip(roots).zip(listings) {
+        // A directory that is marked as deleted may be a log whose replacement is on the absent
+        // disk. It stays until that disk is back, or is given up.
+        if gaps.has_absent {
+            listing.found.deleted.clear();
+        }
+        let result = recover(config, dir, root, listing, &replicas, image, metadata);
+        recovered.push(result.map_err(in_dir(dir))?);
+    }
+    Ok(recovered)
+}
+
+/// Gives the partitions the shards that they had in the last run, if that is possible.
+fn restore_placement(dirs: &LogDirs, placement: &ShardPlacement, image: &MetadataImage) {
+    if let Ok(saved) = dirs.open[DirIndex::FIRST].data.read_file(SHARDS)
+        && !placement.restore(&String::from_utf8_lossy(&saved), image)
+    {
+        let why = "is for another number of shards, or damaged";
+        tracing::info!("{SHARDS} {why}, so the partitions are placed anew");
+    }
+}
+
+/// The shard of a partition. The first question about a topic that has no shards yet places it.
+fn place(placement: &ShardPlacement, image: &MetadataImage, partition: TopicPartition) -> ShardId {
+    let topic = image.topic(partition.topic).expect("only the logs of the image are opened");
+    // No shard runs yet, so none is too busy for new partitions.
+    placement.place(topic, &[], |_| false)[partition.index as usize]
+}
+
 /// The producer ids that these `logs` know, although `image` has not given them out yet.
 pub(super) fn taken_producer_ids(logs: &[Vec<OpenedLog>], image: &MetadataImage) -> BTreeSet<i64> {
-    let open = logs.iter().flatten().filter_map(|it| it.opened.as_ref()?.as_ref().ok());
+    let open = logs.iter().flatten().filter_map(|log| log.opened.as_ref()?.as_ref().ok());
     let known = open.flat_map(|(log, _)| log.producers().iter().map(|(id, _)| id));
     let taken = BTreeSet::from_iter(known.filter(|id| *id >= image.next_producer_id));
     if let Some(first) = taken.first() {
@@ -182,14 +254,16 @@ pub(super) fn taken_producer_ids(logs: &[Vec<OpenedLog>], image: &MetadataImage)
 
 /// Whether `--lost-dirs` names a directory that the last start had, and that is gone.
 fn gives_up_directories(config: &Config, listed: &[ListedDirectory], dirs: &LogDirs) -> bool {
-    let is_gone = |id: &&Uuid| {
-        listed.iter().any(|it| it.id == **id) && dirs.open.iter().all(|it| it.id != **id)
-    };
-    let (gone, others): (Vec<&Uuid>, Vec<&Uuid>) = config.lost_dirs.iter().partition(is_gone);
-    for id in others {
-        tracing::warn!(%id, "--lost-dirs has no effect: no directory with this id is absent");
+    let mut has_given_up = false;
+    for id in &config.lost_dirs {
+        let was_there = listed.iter().any(|dir| dir.id == *id);
+        if was_there && dirs.open.iter().all(|dir| dir.id != *id) {
+            has_given_up = true;
+        } else {
+            tracing::warn!(%id, "--lost-dirs has no effect: no directory with this id is absent");
+        }
     }
-    !gone.is_empty()
+    has_given_up
 }
 
 /// Formats the empty directories, and removes the markers of a clean stop. Returns the directories
@@ -201,18 +275,19 @@ fn prepare(
     image: &MetadataImage,
 ) -> anyhow::Result<(Vec<LogDir>, Vec<RootFiles>)> {
     let mut all = BTreeMap::new();
-    for it in additional {
-        let disk = it.disk;
-        let path = it.data.root().display().to_string();
-        all.insert(disk, prepare_additional(config, it, image).context(path)?);
+    for dir in additional {
+        let disk = dir.disk;
+        let path = dir.data.root().display().to_string();
+        all.insert(disk, prepare_additional(config, dir, image).context(path)?);
     }
     match config.log_dirs.iter().position(|path| *path == config.data_dir) {
         Some(disk) => _ = all.insert(disk, first),
-        // The metadata log draws on the reserve.
+        // The first directory has only the metadata. It needs its reserve of disk space too.
         None => first.space.measure(false),
     }
-    let log_dir = |(disk, LockedDir { data, root, volume, space, lock })| {
-        let dir = LogDir {
+    let (mut dirs, mut roots) = (Vec::new(), Vec::new());
+    for (disk, LockedDir { data, root, volume, space, lock }) in all {
+        dirs.push(LogDir {
             id: root.directory,
             disk,
             path: absolute(data.root()).display().to_string(),
@@ -224,10 +299,10 @@ fn prepare(
             volume,
             space,
             lock,
-        };
-        (dir, root)
-    };
-    Ok(all.into_iter().map(log_dir).unzip())
+        });
+        roots.push(root);
+    }
+    Ok((dirs, roots))
 }
 
 fn prepare_additional(
@@ -238,6 +313,7 @@ fn prepare_additional(
     let AdditionalLogDir { data, id, root, lock, .. } = additional;
     let volume = data.volume().map(Arc::new)?;
     let space = Arc::new(DiskSpace::new(data.clone()));
+    // The steps below write small files, which must also succeed on a full disk.
     space.release_if_short();
     let root = match root {
         Some(root) if root.cluster_id != *image.cluster_id => {
@@ -261,7 +337,8 @@ fn probe_volume(data: &DataDir) -> FileGrowth {
     let findings = probe::directory(data.root());
     if probe::is_in_memory(&findings) {
         FileGrowth::ByWrites
-    } else if findings.iter().all(|it| it.name != "fallocate" || it.level == Severity::Ok) {
+    } else if findings.iter().all(|found| found.name != "fallocate" || found.level == Severity::Ok)
+    {
         FileGrowth::Allocated
     } else {
         FileGrowth::Resized
@@ -296,9 +373,10 @@ fn recover(
     Ok(RecoveredDir { root, histories, replayed, ids, live: placed.live })
 }
 
-/// Records the directory of each replica, and chooses one for those that are in none and that the
-/// broker `may_create`. Returns the others. Afterwards, each directory's list of replicas has its
-/// own ones, and all that are created.
+/// Records the directory of each replica that was found. A replica that was not found gets a
+/// directory if the broker `may_create` it. Returns the replicas that stay without one.
+///
+/// Afterwards, [`RecoveredDir::live`] has the directory's own replicas, and all that are created.
 fn assign_dirs(
     config: &Config,
     dirs: &LogDirs,
@@ -307,16 +385,20 @@ fn assign_dirs(
     shard_of: impl Fn(TopicPartition) -> ShardId,
     may_create: impl Fn(&LivePartition) -> bool,
 ) -> Vec<OpenedLog> {
-    for (dir, it) in DirIndex::enumerate(recovered.iter()) {
-        for topic_partition in it.live.iter().filter(|live| live.exists).map(partition_of) {
+    for (dir, found) in DirIndex::enumerate(recovered.iter()) {
+        for topic_partition in found.live.iter().filter(|live| live.exists).map(partition_of) {
             dirs.assignments().insert(topic_partition, dir, shard_of(topic_partition));
         }
     }
     let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
     let mut created = BTreeSet::new();
     let mut unassigned = Vec::new();
-    for live in recovered[0].live.iter().filter(|it| dirs.dir_of(partition_of(it)).is_none()) {
+    // Every directory lists all replicas, so any of them will do.
+    for live in &recovered[0].live {
         let topic_partition = partition_of(live);
+        if dirs.dir_of(topic_partition).is_some() {
+            continue;
+        }
         if may_create(live)
             && dirs.choose(topic_partition, shard_of(topic_partition), sources).is_some()
         {
@@ -324,7 +406,7 @@ fn assign_dirs(
             // A broker with several directories reports a replica only after it has created it.
             let recorded = copies::recorded_dir(image, topic_partition, config.node_id);
             let has_existed =
-                dirs.are_several() && recorded.is_some_and(|it| !ids::is_reserved(&it));
+                dirs.are_several() && recorded.is_some_and(|id| !ids::is_reserved(&id));
             if has_existed || !config.lost_dirs.is_empty() {
                 let what = "a replica begins empty, because its log is in no log directory. If a \
                             disk was replaced or restored, only other brokers have its records";
@@ -341,8 +423,8 @@ fn assign_dirs(
             });
         }
     }
-    for it in recovered {
-        it.live.retain(|live| live.exists || created.contains(&partition_of(live)));
+    for dir in recovered {
+        dir.live.retain(|live| live.exists || created.contains(&partition_of(live)));
     }
     unassigned
 }
@@ -357,7 +439,7 @@ fn save_list(
     has_all_replicas: bool,
 ) -> anyhow::Result<()> {
     missing.retain(|ListedDirectory { id, path }| {
-        let is_configured = dirs.absent.iter().any(|it| it.path == *path);
+        let is_configured = dirs.absent.iter().any(|dir| dir.path == *path);
         if !is_configured && !has_all_replicas {
             dirs.absent.push(absent(path.clone(), "it is no longer in log.dirs", Some(*id)));
         }
@@ -387,24 +469,35 @@ fn open_logs(
     progress: &LogLoadingProgress<'_>,
 ) -> anyhow::Result<Vec<OpenedLog>> {
     let mut work = Vec::new();
-    for (dir, (LogDir { data, .. }, it)) in DirIndex::enumerate(dirs.open.iter().zip(recovered)) {
-        let own = it.live.iter().filter(|live| dirs.dir_of(partition_of(live)) == Some(dir));
+    for (dir, (LogDir { data, .. }, found)) in DirIndex::enumerate(dirs.open.iter().zip(recovered))
+    {
+        let own = found.live.iter().filter(|live| dirs.dir_of(partition_of(live)) == Some(dir));
         for (rank, live) in own.enumerate() {
-            let is_tiered = inspect::is_tiered(data, image, live, config.has_bucket())?;
-            work.push((data, (rank, dir, live, is_tiered)));
+            let is_withheld = inspect::is_tiered(data, image, live, config.has_bucket())?;
+            work.push((data, LogToOpen { live, dir, rank, is_withheld }));
         }
     }
     // The disks take turns, so that they are read at the same time.
-    work.sort_by_key(|(_, (rank, ..))| *rank);
-    let one = LookBack::default();
-    let bytes_max = one.bytes_max.min(LOOK_BACK_BYTES_MAX / work.len().max(1) as u64);
-    let open = |disk: &mut OpeningDisk<'_>, (_, dir, live, is_tiered): (usize, DirIndex, _, _)| {
-        let look_back = LookBack { bytes_max, ..one };
-        open_log(config, disk, image, dir, &recovered[dir], look_back, live, is_tiered)
-    };
+    work.sort_by_key(|(_, log)| log.rank);
+    let share_of_one = LOOK_BACK_BYTES_MAX / work.len().max(1) as u64;
+    let bytes_max = LookBack::default().bytes_max.min(share_of_one);
     let threads = config.shards.max(DISK_THREADS);
-    let is_clean = recovered.iter().all(|it| it.root.clean.is_some() || it.live.is_empty());
-    Ok(progress.open_all(threads, is_clean, work, open))
+    let is_clean = recovered.iter().all(|dir| dir.root.clean.is_some() || dir.live.is_empty());
+    Ok(progress.open_all(threads, is_clean, work, |disk, log| {
+        open_log(config, disk, image, &recovered[log.dir], bytes_max, log)
+    }))
+}
+
+/// One log for [`open_log`].
+#[derive(Clone, Copy)]
+struct LogToOpen<'a> {
+    live: &'a LivePartition,
+    dir: DirIndex,
+    /// Its place among the logs of its directory.
+    rank: usize,
+    /// Whether it stays closed, because a part of it is in a remote store that this broker cannot
+    /// read.
+    is_withheld: bool,
 }
 
 /// Whether a log has all that its checkpoints know of.
@@ -425,7 +518,7 @@ fn epochs_ahead(log: &OpenedLog, image: &MetadataImage) -> Option<i32> {
 
 fn report_epochs_ahead(logs: &[OpenedLog], image: &MetadataImage) {
     let ahead = Vec::from_iter(
-        logs.iter().filter_map(|it| Some((epochs_ahead(it, image)?, it.topic_partition))),
+        logs.iter().filter_map(|log| Some((epochs_ahead(log, image)?, log.topic_partition))),
     );
     if let Some((epochs, topic_partition)) = ahead.iter().max()
         && let Some(topic) = image.topic(topic_partition.topic)
@@ -441,17 +534,20 @@ fn report_epochs_ahead(logs: &[OpenedLog], image: &MetadataImage) {
 /// Drops the checkpoints of partitions that have no directory. Returns false if one had records.
 fn forget_lost_logs(data: &DataDir, recovered: &mut RecoveredDir) -> anyhow::Result<bool> {
     let RecoveredDir { root, live, replayed, ids, .. } = recovered;
-    for lost in
-        live.iter().filter(|it| !it.exists && replayed.logs.contains(&(it.topic_id, it.partition)))
-    {
-        let what = "a partition has lost its directory, so its records in the journal are dropped";
-        tracing::error!(partition = lost.dir, "{what}");
+    let mut missing = Vec::new();
+    for replica in &*live {
+        if !replica.exists && replayed.logs.contains(&(replica.topic_id, replica.partition)) {
+            let what =
+                "a partition has lost its directory, so its records in the journal are dropped";
+            tracing::error!(partition = replica.dir, "{what}");
+        }
+        // A directory with this name and another topic's id explains the checkpoint.
+        let key = (replica.topic.clone(), replica.partition);
+        let had_records = root.high_watermarks.offsets.get(&key).is_some_and(|offset| *offset > 0);
+        if had_records && !ids.contains_key(&replica.dir) {
+            missing.push(&replica.dir);
+        }
     }
-    let is_lost = |live: &LivePartition| {
-        let key = (live.topic.clone(), live.partition);
-        !ids.contains_key(&live.dir) && root.high_watermarks.offsets.get(&key) > Some(&0)
-    };
-    let missing: Vec<_> = live.iter().filter(|it| is_lost(it)).map(|it| &it.dir).collect();
     let rewrites = root.drop_stale_checkpoints(live);
     if !rewrites.is_empty() {
         tracing::warn!(
@@ -466,83 +562,93 @@ fn forget_lost_logs(data: &DataDir, recovered: &mut RecoveredDir) -> anyhow::Res
     Ok(missing.is_empty())
 }
 
-/// What was recovered is flushed: said at once, so that a crash loop never repeats a long
-/// scan. What is said of topics that are gone ends here. Returns what the files say now.
+/// Saves the recovery points now, so that the next crash does not scan the same bytes again. The
+/// lines of topics that are gone are dropped. Returns what the checkpoint files have afterwards.
 fn write_recovery_points<'a>(
     data: &DataDir,
     root: &RootFiles,
     image: &MetadataImage,
     logs: impl Iterator<Item = &'a OpenedLog>,
 ) -> anyhow::Result<Vec<(TopicPartition, PartitionEnd)>> {
-    let end = |opened: &OpenedLog| {
-        let topic = &image.topic(opened.topic_partition.topic)?.name;
-        let Some(Ok((log, _))) = &opened.opened else {
-            let end = PartitionEnd::unopened(topic, opened.topic_partition.index, opened.hint);
-            return Some((opened.topic_partition, end));
-        };
-        let end = PartitionEnd {
-            topic: topic.to_string(),
-            partition: opened.topic_partition.index,
-            high_watermark: opened.hint.high_watermark.min(log.end_offset()),
-            flushed: log.recovery_point(),
-            log_start: log.log_start_offset(),
-            implied_start: log.implied_start_offset(),
-            cleaner_offset: log.cleaner_offset(),
-        };
-        Some((opened.topic_partition, end))
-    };
-    let ends: Vec<_> = logs.filter_map(end).collect();
+    let mut ends = Vec::new();
+    for log in logs {
+        if let Some(topic) = image.topic(log.topic_partition.topic) {
+            ends.push((log.topic_partition, end_of(&topic.name, log)));
+        }
+    }
+    // The start of a new node needs no flush for empty files.
     let is_blank = root.recovery_points.offsets.is_empty() && root.log_starts.offsets.is_empty();
     if ends.is_empty() && is_blank {
         return Ok(ends);
     }
-    let said: Vec<_> = ends.iter().map(|(_, end)| end.clone()).collect();
-    for step in datadir::checkpoint_steps(&said) {
+    let lines = Vec::from_iter(ends.iter().map(|(_, end)| end.clone()));
+    for step in datadir::checkpoint_steps(&lines) {
         carry_out(data, &step).with_context(|| format!("{step:?}"))?;
     }
     Ok(ends)
 }
 
+/// A log's offsets for the checkpoint files. A log that is not open keeps those that it had.
+fn end_of(topic: &str, opened: &OpenedLog) -> PartitionEnd {
+    let partition = opened.topic_partition.index;
+    let Some(Ok((log, _))) = &opened.opened else {
+        return PartitionEnd::unopened(topic, partition, opened.hint);
+    };
+    PartitionEnd {
+        topic: topic.to_string(),
+        partition,
+        high_watermark: opened.hint.high_watermark.min(log.end_offset()),
+        flushed: log.recovery_point(),
+        log_start: log.log_start_offset(),
+        implied_start: log.implied_start_offset(),
+        cleaner_offset: log.cleaner_offset(),
+    }
+}
+
+/// Opens and recovers one log. A failure takes only this log offline, so it is part of the result.
 fn open_log(
     config: &Config,
     disk: &mut OpeningDisk<'_>,
     image: &MetadataImage,
-    dir: DirIndex,
     RecoveredDir { root, histories, replayed, .. }: &RecoveredDir,
-    look_back: LookBack<'_>,
-    live: &LivePartition,
-    is_tiered: bool,
+    look_back_bytes_max: u64,
+    LogToOpen { live, dir, is_withheld, .. }: LogToOpen<'_>,
 ) -> OpenedLog {
-    let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
-    let key = (live.topic.clone(), live.partition);
+    let topic_partition = partition_of(live);
+    let by_name = (live.topic.clone(), live.partition);
+    let by_id = (live.topic_id, live.partition);
     let hint = RecoveryHint {
-        clean: root.clean.is_some() || (is_tiered && !live.exists),
-        recovery_point: root.recovery_points.offsets.get(&key).copied().unwrap_or(0),
-        high_watermark: root.high_watermarks.offsets.get(&key).copied().unwrap_or(0),
-        cleaner_offset: root.cleaner_offsets.offsets.get(&key).copied().unwrap_or(0),
-        log_start: root.log_starts.offsets.get(&key).copied().unwrap_or(0),
+        // A new replica that stays closed has no files that would need recovery.
+        clean: root.clean.is_some() || (is_withheld && !live.exists),
+        recovery_point: root.recovery_points.offsets.get(&by_name).copied().unwrap_or(0),
+        high_watermark: root.high_watermarks.offsets.get(&by_name).copied().unwrap_or(0),
+        cleaner_offset: root.cleaner_offsets.offsets.get(&by_name).copied().unwrap_or(0),
+        log_start: root.log_starts.offsets.get(&by_name).copied().unwrap_or(0),
     };
-    let log_config = config.log_config(sources, &live.topic);
-    let history = histories.get(&(live.topic_id, live.partition));
-    let look_back = LookBack { history, ..look_back };
-    let id = live.topic_id;
-    let has_copies =
-        live.exists && image.partition(id, live.partition).is_some_and(|it| it.replicas.len() > 1);
-    disk.is_flushed = replayed.flushed_volume.as_ref().is_some_and(|it| it.contains(&live.dir));
-    let open = || open_at_start(disk, &live.dir, log_config, hint, id, look_back, has_copies);
-    let topic_partition = TopicPartition { topic: id, index: live.partition };
-    let leftover = replayed.stranded.get(&(id, live.partition)).cloned();
-    let opened = match leftover {
-        Some(_) => Some(Err(OpenError::Stranded)),
-        None => (!is_tiered).then(open),
+    // Recovery need not flush the files that the replay has just flushed with their whole volume.
+    disk.is_flushed = replayed.flushed_volume.as_ref().is_some_and(|all| all.contains(&live.dir));
+    // A stranded log has records in a journal that the replay could not write into its segments.
+    // Its shard tries that again, and opens the log only afterwards.
+    let stranded = replayed.stranded.get(&by_id).cloned();
+    let opened = if stranded.is_some() {
+        Some(Err(OpenError::Stranded))
+    } else if is_withheld {
+        None
+    } else {
+        let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
+        let log_config = config.log_config(sources, &live.topic);
+        let history = histories.get(&by_id);
+        let look_back = LookBack { history, bytes_max: look_back_bytes_max };
+        let assigned = image.partition(live.topic_id, live.partition);
+        let has_copies = live.exists && assigned.is_some_and(|known| known.replicas.len() > 1);
+        Some(open_at_start(disk, &live.dir, log_config, hint, live.topic_id, look_back, has_copies))
     };
-    let is_suspect = replayed.is_damaged;
     OpenedLog {
         topic_partition,
         dir: Some(dir),
         hint,
         opened,
-        leftover: leftover.flatten().filter(|_| !is_tiered),
-        is_suspect,
+        leftover: stranded.flatten().filter(|_| !is_withheld),
+        is_suspect: replayed.is_damaged,
     }
 }
