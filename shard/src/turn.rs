@@ -42,10 +42,12 @@ pub(crate) enum TurnOutcome {
     Stop,
 }
 
-/// A shard: a service and its reactor, and the turn that drives them.
+/// A shard: a service and its reactor, and the turn that drives them. The *service* is the program
+/// on the shard, such as the broker. It uses the *reactor* for sockets, files and messages.
 pub(crate) struct Shard<S: Service> {
     pub(crate) service: S,
     pub(crate) reactor: Reactor<S::Message>,
+    /// Buffers for one turn's completions and messages. Only their capacity is kept.
     raw: Vec<RawCompletion>,
     messages: Vec<(ShardId, S::Message)>,
     /// Listeners that stopped accepting for lack of resources, until `resume_accept_at`.
@@ -93,36 +95,20 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    /// One turn.
+    /// Runs one turn.
+    ///
+    /// # Errors
+    /// The kernel refuses the submission, so the shard cannot go on.
     pub(crate) fn turn(&mut self) -> io::Result<TurnOutcome> {
+        // All of the turn uses this one reading of the clock, unless it asks for another.
         self.reactor.clock.tick();
         let Reactor { bus, conns, clock, .. } = &self.reactor;
         self.meter.begin_turn(clock.now, bus.load_of(bus.me()), conns.len());
-        let mut busy = self.deliver_messages();
-        for (listener, socket) in self.reactor.bus.take_arrivals() {
-            self.admit(listener, socket);
-            busy = true;
-        }
-        busy |= self.completions();
-        busy |= secure::finish_steps(self);
-        busy |= self.timers();
-        busy |= self.deliver_replays();
-        busy |= self.deliver_closed();
+
+        let busy = self.deliver_events();
         self.service.turn_end(&mut self.reactor);
-        self.reactor.run_handshakes();
-        self.reactor.stop_paused();
-        self.reactor.flush_output(std::mem::take(&mut self.received_bytes));
-        self.reactor.rearm_starved();
-        self.reactor.start_chunk_receives();
-        let Reactor { bus, ring, counts, sockets_to_close, .. } = &mut self.reactor;
-        bus.wake_receivers(|descriptor| {
-            counts.wakeups += 1;
-            ring.ring_doorbell(descriptor);
-        });
-        ring.submit()?;
-        while let Some(socket) = sockets_to_close.pop() {
-            ring.close(socket);
-        }
+        self.submit()?;
+
         if self.reactor.stopping || self.reactor.mailbox.is_stopped() {
             return Ok(TurnOutcome::Stop);
         }
@@ -130,6 +116,48 @@ impl<S: Service> Shard<S> {
         self.reactor.counts.turns_busy += u64::from(busy);
         self.meter.busy_since = busy.then(|| self.reactor.now());
         Ok(if busy { TurnOutcome::Busy } else { TurnOutcome::Idle })
+    }
+
+    /// Tells the service all that has happened since the last turn. Returns whether anything has.
+    #[inline]
+    fn deliver_events(&mut self) -> bool {
+        // Messages come before completions. The second invariant of this module depends on that.
+        let mut busy = self.deliver_messages();
+        // Other shards have accepted these connections, and have passed them on.
+        for (listener, socket) in self.reactor.bus.take_arrivals() {
+            self.admit(listener, socket);
+            busy = true;
+        }
+        busy |= self.completions();
+        busy |= secure::finish_steps(self);
+        busy |= self.timers();
+        // The calls above can resume and close connections. The service hears of that only now, so
+        // that none of its callbacks runs inside another.
+        busy |= self.deliver_replays();
+        busy |= self.deliver_closed();
+        busy
+    }
+
+    /// Hands all that the service has asked for in this turn to the kernel, in one system call.
+    #[inline]
+    fn submit(&mut self) -> io::Result<()> {
+        self.reactor.run_handshakes();
+        self.reactor.stop_paused();
+        self.reactor.flush_output(std::mem::take(&mut self.received_bytes));
+        self.reactor.rearm_starved();
+        self.reactor.start_chunk_receives();
+        let Reactor { bus, ring, counts, sockets_to_close, .. } = &mut self.reactor;
+        // A sleeping shard is woken once for all messages of this turn.
+        bus.wake_receivers(|descriptor| {
+            counts.wakeups += 1;
+            ring.ring_doorbell(descriptor);
+        });
+        ring.submit()?;
+        // An operation names its socket by a descriptor, which must stay valid until the submission.
+        while let Some(socket) = sockets_to_close.pop() {
+            ring.close(socket);
+        }
+        Ok(())
     }
 
     /// Whether the next turn would find something; no system call.
@@ -156,6 +184,8 @@ impl<S: Service> Shard<S> {
     /// Sets the shard's sleep flag. Returns `false`, and clears the flag, if there is work after
     /// all.
     pub(crate) fn fall_asleep(&mut self) -> bool {
+        // The flag comes first. A sender then either sees it and wakes this shard, or has sent its
+        // message before the look below.
         self.reactor.bus.set_sleeping(true);
         let sleeps = !self.has_work() && !self.reactor.mailbox.is_stopped();
         if !sleeps {

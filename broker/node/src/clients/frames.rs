@@ -1,6 +1,10 @@
 //! Splits a connection's input into frames and dispatches each frame to its API. A frame that
 //! cannot be handled now is held back and retried later.
 //!
+//! A *frame* is one request with its size in front. It goes through `on_bytes`, `handle_frames`,
+//! `handle_frame` and `begin_request`, and its response comes back through `respond`. A connection
+//! whose next frame has to wait is *stalled*.
+//!
 //! Invariants: a frame that is complete in the receive buffer is handled there, without a copy. A
 //! stalled connection stops receiving, so it keeps at most the bytes that had already arrived.
 //! Stalled connections resume in order. A connection that has used up its share of a turn
@@ -51,10 +55,13 @@ impl ClientConnections {
         if session.closing || cx.metadata.stopping {
             return;
         }
+        // A receive that was in flight when the connection stalled can still bring bytes.
         if session.stalled.is_some() {
             return session.keep(bytes);
         }
         let mut rest = bytes;
+        // An earlier receive has left the start of a frame. Only the rest of that frame is copied
+        // to it, and the frames that follow are handled where they are.
         if session.input_bytes() > 0 {
             match session.complete(rest, frame_max) {
                 Err(error) => {
@@ -76,6 +83,8 @@ impl ClientConnections {
             return;
         }
         let Some(session) = self.sessions.get(&conn) else { return };
+        // What is left is the start of a frame, or frames that have to wait. The rest of a large
+        // Produce request can be received straight into the memory in which its log will keep it.
         let may_continue = session.stalled.is_none() && !session.closing;
         if may_continue && self.receive_into(cx, conn, rest) {
             return;
@@ -94,6 +103,7 @@ impl ClientConnections {
         conn: ConnId,
     ) -> bool {
         let Some(session) = self.sessions.get_mut(&conn) else { return false };
+        // The input leaves the session meanwhile, because the handlers need the session too.
         let (input, from) = session.take_input();
         let used = self.handle_frames(cx, components, conn, &input[from..]);
         match self.sessions.get_mut(&conn) {
@@ -116,6 +126,7 @@ impl ClientConnections {
         let mut used = 0;
         loop {
             let rest = &bytes[used..];
+            // The limit is read for each frame, because a login raises it.
             let size = match frame_size(rest, self.frame_bytes_max(cx, conn)) {
                 Ok(Some(size)) if size <= rest.len() => size,
                 Ok(_) => return used,
@@ -172,6 +183,7 @@ impl ClientConnections {
             }
         };
         let Some(session) = self.sessions.get_mut(&conn) else { return FrameOutcome::Closed };
+        // Requests can end in any order. This number gives the response its place in the output.
         let sequence = session.begin(session.started(
             api.key,
             frame,
@@ -194,10 +206,12 @@ impl ClientConnections {
             client_id: header.client_id,
             body,
         };
+        // The later requests wait for this response, so a client cannot have many large ones built.
         if spec.has_large_response || spec.long_list(&request).is_some() {
             session.hold_behind(sequence);
         }
         let outcome = self.begin_request(cx, components, spec, &request, frame.len());
+        // A frame that is held comes here again, and is counted then.
         if !matches!(outcome, FrameOutcome::Held(_)) {
             cx.counters.request(api.key, header.version);
         }
@@ -246,6 +260,8 @@ impl ClientConnections {
         let response_max = self.response_max(cx, conn, spec);
         let Ok(decompressed) = components.request(cx, spec, request, pooled, grant, response_max)
         else {
+            // The response would not fit. The handler has changed nothing, so the request is taken
+            // back, and runs again when there is memory.
             let session = self.sessions.get_mut(&conn).expect("nothing has happened to it");
             self.rotation.extend(self.heavy.end(conn, session, request.sequence));
             session.withdraw();
@@ -257,6 +273,7 @@ impl ClientConnections {
                 self.stall(cx, conn, StallReason::Throttle);
             }
         }
+        // A small compressed request can cost as much as a large one.
         if decompressed > 0
             && let Some(session) = self.sessions.get_mut(&conn)
         {
@@ -307,21 +324,13 @@ impl ClientConnections {
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return Ok(()) };
         let bytes = frame.len() + session.pooled_bytes();
-        // A follower's confirmations must not wait for the pushes that are queued for it.
-        let pushes_max = if spec.is_some_and(ApiSpec::is_link) { windows_bytes_max(cx) } else { 0 };
-        if session.is_saturated()
-            || session.is_held()
-            || cx.reactor.queued_bytes(conn) + session.ready_bytes()
-                >= OUTPUT_PER_CONNECTION_MAX + pushes_max
-            // A consumer gets more records only when the kernel has taken its earlier ones.
-            || (spec.is_some_and(ApiSpec::reads_records)
-                && cx.reactor.queued_bytes(conn) > OUTPUT_SMALL)
-        {
+        if waits_for_responses(cx, conn, session, spec) {
             return Err(StallReason::Responses);
         }
         if !session.share.take(self.turn, bytes) {
             return Err(StallReason::Turn);
         }
+        // A request of an unknown API needs nothing, because it only closes its connection.
         let Some(spec) = spec else { return Ok(()) };
         if let Some(need) = waiting::need_of(cx, session, spec, frame)
             && self.lines.must_wait(cx, components, conn, need)
@@ -345,6 +354,7 @@ impl ClientConnections {
         if session.stalled.replace(why).is_none() {
             cx.reactor.pause(conn);
             match why {
+                // Whoever ends these waits knows the connection, so it joins no queue.
                 StallReason::Responses
                 | StallReason::HeavyRequest
                 | StallReason::Throttle
@@ -449,6 +459,7 @@ impl ClientConnections {
         sequence: u64,
         mut response: Option<EncodedResponse<Slice>>,
     ) {
+        // The encoder leaves a response empty if its size does not fit the protocol's 31 bits.
         if response.as_ref().is_some_and(|response| response.bytes.is_empty()) {
             let why = "the response exceeds the maximum frame size";
             cx.report_too_large(&why);
@@ -475,6 +486,7 @@ impl ClientConnections {
         while let Some(response) = session.next_response() {
             send(cx, conn, response);
         }
+        // Resuming at half the limit lets the connection take many requests for one wake-up.
         let has_few_in_flight = session.inflight() < INFLIGHT_PER_CONNECTION_MAX / 2;
         let is_all_answered = session.inflight() == 0;
         if session.closing && is_all_answered {
@@ -553,11 +565,12 @@ impl ClientConnections {
             return;
         }
         let now_ms = cx.reactor.steady_ms();
-        let is_idle = |session: &ClientSession<Slice>| {
-            session.silent_ms(now_ms) > idle_ms && session.inflight() == 0
-        };
-        let idle: Vec<ConnId> =
-            self.sessions.iter().filter(|(_, s)| is_idle(s)).map(|(conn, _)| *conn).collect();
+        let mut idle = Vec::new();
+        for (conn, session) in &self.sessions {
+            if session.silent_ms(now_ms) > idle_ms && session.inflight() == 0 {
+                idle.push(*conn);
+            }
+        }
         cx.counters.connections_closed.idle += idle.len() as u64;
         for conn in idle {
             cx.reactor.abort(conn);
@@ -565,6 +578,29 @@ impl ClientConnections {
     }
 }
 
+/// Whether a connection's next request has to wait until earlier responses are built or sent.
+#[inline]
+fn waits_for_responses(
+    cx: &Context<'_>,
+    conn: ConnId,
+    session: &ClientSession<Slice>,
+    spec: Option<&ApiSpec>,
+) -> bool {
+    if session.is_saturated() || session.is_held() {
+        return true;
+    }
+    let queued_bytes = cx.reactor.queued_bytes(conn);
+    // A consumer gets more records only when the kernel has taken its earlier ones.
+    if spec.is_some_and(ApiSpec::reads_records) && queued_bytes > OUTPUT_SMALL {
+        return true;
+    }
+    // A follower's confirmations must not wait for the pushes that are queued for it.
+    let pushes_max = if spec.is_some_and(ApiSpec::is_link) { windows_bytes_max(cx) } else { 0 };
+    queued_bytes + session.ready_bytes() >= OUTPUT_PER_CONNECTION_MAX + pushes_max
+}
+
+/// Queues a response. Its *splices* are the records of a fetch, each with its position in the
+/// encoded bytes. They are sent from the memory of their logs, unless the client reads too slowly.
 fn send(cx: &mut Context<'_>, conn: ConnId, response: EncodedResponse<Slice>) {
     if response.splices.is_empty() {
         return cx.reactor.send_owned(conn, response.bytes);
