@@ -284,6 +284,9 @@ impl Components {
     /// itself.
     pub fn commit(&mut self, cx: &mut Context<'_>) {
         self.disk.journals.begin_commit(cx);
+        // Each step can make work for an earlier one. For example, an acknowledgement lets a
+        // coordinator append again. So a step runs only when all earlier ones have nothing left,
+        // and then does its work for all logs at once.
         loop {
             self.deliver_events(cx);
             self.publisher.report(cx, &self.lifecycle, &self.checkpoints);
@@ -292,6 +295,7 @@ impl Components {
             } else if let Some(log_key) = cx.logs.next_dirty() {
                 self.commit_log(cx, log_key);
             } else if self.disk.journals.write(cx) {
+                // The write has marked its logs again, and their commits acknowledge the records.
                 continue;
             } else if self.replication.pushing.has_work() {
                 self.replication.pushing.flush(cx, &mut self.replication.links);
@@ -300,6 +304,7 @@ impl Components {
                 // changed.
                 self.fetches.run_woken(cx);
             } else if let Some((dir, next)) = cx.disk.pop_queued(cx.reactor.now()) {
+                // The scheduler comes last, so that it chooses among all requests of this turn.
                 self.start_queued(cx, dir, next);
             } else {
                 break;
@@ -338,8 +343,11 @@ impl Components {
         }
     }
 
+    /// Lets every component look at a log that has changed in this turn.
     fn commit_log(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        // First the clients: move the high watermark, and answer those who have waited for it.
+        // `self.advanced` is only a buffer that saves allocations.
         let mut advanced = std::mem::take(&mut self.advanced);
         replica.partition.advance(&mut advanced);
         let topic_partition = replica.topic_partition;
@@ -349,12 +357,15 @@ impl Components {
         upkeep::propose_isr(cx, log_key);
         self.partition_calls.check_deletions(cx, log_key);
         self.coordinators.progress(cx, log_key);
+        // Then the disk. The steps above may have appended records, and the writer needs to know
+        // whether a journal takes them.
         self.disk.journals.offer(cx, log_key);
         self.disk.writer.commit(cx, log_key);
         self.flushes.after_commit(cx, log_key);
         RetentionChecks::after_commit(cx, log_key);
         self.producers.count_producers(cx, log_key);
         self.producers.note_encoding(cx, log_key);
+        // This may take the log out of the table, so the steps after it name only the partition.
         self.lifecycle.after_commit(cx, log_key);
         let ReplicationState { pushing, links, .. } = &mut self.replication;
         pushing.partition_changed(cx, links, topic_partition);

@@ -7,6 +7,16 @@
 //! behalf of another shard works the same way with a different [`FetchOrigin`]. An incremental
 //! fetch (KIP-227) reads only its session's active partitions ([`sessions`]).
 //!
+//! ```text
+//! begin ──► fetch_pass ──► read_entries ─┬─ from memory ─────────────────────┐
+//!              ▲                         ├─ from a file ────► fetch_read_done ┤
+//!              │                         └─ on another shard ───────► fetched ┤
+//!          run_woken ◄── notify ◄── watch ◄── too little ── end_pass_if_complete ──► respond
+//! ```
+//!
+//! An *entry* is one partition of a fetch. Each pass has a number, so that the late results of an
+//! earlier pass can be ignored.
+//!
 //! A fetch does not wait for a slow disk beyond its deadline; see [`PendingFetches::cut_short`].
 //! A pass never waits for the bucket: the end of the download wakes the fetch, as new records do.
 
@@ -48,6 +58,7 @@ use self::long_reads::{LongRead, LongReadProgress};
 use self::response::{bytes_per_shard, count_fetched};
 pub use self::state::PASS_WAIT_MIN;
 use self::state::{BACKOFF, FetchDecision, FetchMachine, FetchQueues};
+use crate::context::logs::LocalReplica;
 use crate::context::{Context, work};
 use crate::files::read::{ColdRead, FetchEntry, ReadPurpose, within_a_read};
 use crate::memory::account::MemoryCharge;
@@ -96,6 +107,19 @@ enum FetchSessionMode {
     Session(SessionKey),
 }
 
+/// Where an entry's log is, or the error with which the entry is answered.
+type EntryLocation = Result<PartitionLocation, ErrorCode>;
+
+/// The key of an entry's log, if that is open on this shard.
+fn local_log(location: EntryLocation) -> Option<LogKey> {
+    match location {
+        Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
+            Some(log_key)
+        }
+        _ => None,
+    }
+}
+
 /// The data that a pass still has to read from the disk for one entry.
 enum PendingDiskRead {
     Records(ReadPlan<Slice>),
@@ -104,10 +128,10 @@ enum PendingDiskRead {
 }
 
 /// The disk read that the entry `at` of a fetch needs.
-struct ColdEntry {
+struct DiskEntry {
     at: usize,
     bytes_max: usize,
-    cold: PendingDiskRead,
+    disk_read: PendingDiskRead,
 }
 
 /// What one pass over a fetch's entries has found.
@@ -115,7 +139,7 @@ struct FetchPassResults {
     /// Each entry's result, as far as it could be read from memory.
     results: Vec<FetchedPartition>,
     /// The pending disk reads.
-    colds: Vec<ColdEntry>,
+    disk_entries: Vec<DiskEntry>,
     /// Entries that other shards own.
     remote: ByShard<PartitionFetch>,
 }
@@ -130,11 +154,14 @@ pub struct PendingFetch {
     principal: Option<Box<FetchPrincipal>>,
     /// Each topic, with the number of requested partitions that belong to it.
     topics: Groups,
-    fetches: Vec<(PartitionFetch, Result<PartitionLocation, ErrorCode>)>,
+    fetches: Vec<(PartitionFetch, EntryLocation)>,
+    /// What this pass has found for each entry of `fetches`.
     results: Vec<FetchedPartition>,
     /// The entries whose disk reads are still open in this pass.
     reading: FxHashMap<usize, Option<LongRead>>,
+    /// The number of the last pass that has begun.
     pass: u32,
+    /// The fetch waits until it has this many bytes of records, or until its deadline.
     bytes_min: usize,
     bytes_max: usize,
     /// The isolation level. A read_committed fetch also gets the list of aborted transactions.
@@ -150,7 +177,7 @@ impl PendingFetch {
         origin: FetchOrigin,
         requester: FetchRequester,
         isolation: IsolationLevel,
-        fetches: Vec<(PartitionFetch, Result<PartitionLocation, ErrorCode>)>,
+        fetches: Vec<(PartitionFetch, EntryLocation)>,
         bytes_max: usize,
     ) -> PendingFetch {
         PendingFetch {
@@ -272,8 +299,8 @@ impl PendingFetches {
     pub fn oldest_deadline(&self) -> Option<Instant> {
         let waiting = self.by_connection.values().filter_map(|key| self.pending.get(*key));
         waiting
-            .filter(|it| it.isolation != IsolationLevel::Replica)
-            .map(|it| it.machine.deadline())
+            .filter(|pending| pending.isolation != IsolationLevel::Replica)
+            .map(|pending| pending.machine.deadline())
             .min()
     }
 
@@ -292,6 +319,7 @@ impl PendingFetches {
         if view.session_id() == 0 || self.sessions.contains(view.session_id()) {
             self.begin_here(cx, client, view)
         } else {
+            // A client that has connected again may have left its session on another shard.
             self.ask_for_session(cx, client, view, request.body)
         }
     }
@@ -300,11 +328,12 @@ impl PendingFetches {
     fn begin_here(&mut self, cx: &mut Context<'_>, client: FetchClient, view: &RequestView<'_>) {
         let FetchClient { to, principal, grant } = client;
         let session_mode =
-            match self.session_mode_of(cx, view, principal.as_ref().map(|it| &it.subject)) {
+            match self.session_mode_of(cx, view, principal.as_ref().map(|known| &known.subject)) {
                 Ok(session_mode) => session_mode,
                 Err(code) => return respond_empty(cx, to, code, 0),
             };
         let FetchQuotaGrant::Bytes(bytes_granted) = grant else {
+            // The client is over its quota, and gets an empty response as from Kafka.
             // The session has taken the request's changes, and reports its partitions next time.
             let session =
                 if let FetchSessionMode::Session(_) = session_mode { view.session_id() } else { 0 };
@@ -443,16 +472,17 @@ impl PendingFetches {
         let Some(session_mode) = self.pending.get(key).map(|pending| pending.session_mode) else {
             return;
         };
-        let fetches = match session_mode {
-            FetchSessionMode::Session(session) => {
-                Some(self.session_fetches(cx, session).unwrap_or_default())
-            }
-            _ => None,
+        let session = match session_mode {
+            FetchSessionMode::Session(session) => Some(session),
+            FetchSessionMode::Sessionless | FetchSessionMode::New { .. } => None,
         };
+        // A session's active partitions change while its fetch waits, so each pass asks anew.
+        let fetches = session.map(|session| self.session_fetches(cx, session).unwrap_or_default());
         let Some(pending) = self.pending.get_mut(key) else { return };
         if let Some(fetches) = fetches {
             (pending.topics, pending.fetches) = fetches;
         }
+        // Each pass checks the rights, because an ACL can go while the fetch waits.
         if let Some(principal) = &pending.principal {
             principal.refuse_forbidden(cx.metadata, &pending.topics, &mut pending.fetches);
         }
@@ -463,12 +493,14 @@ impl PendingFetches {
             cx.counters.replication.partition_reads += fetches.len() as u64;
         }
         let PendingFetch { bytes_max: whole, bytes_min, isolation, requester, .. } = *pending;
+        // The shards read at the same time, so each gets a share of the limit. One share must be
+        // enough for `bytes_min`, or a fetch whose records are all on one shard would wait in vain.
         let bytes_max = bytes_per_shard(&fetches, whole).max(bytes_min.min(whole));
-        let FetchPassResults { results, colds, remote } =
-            self.read_fetches(cx, &fetches, bytes_max, whole, requester, isolation);
+        let FetchPassResults { results, disk_entries, remote } =
+            self.read_entries(cx, &fetches, bytes_max, whole, requester, isolation);
         let Some(pending) = self.pending.get_mut(key) else { return };
         let now = cx.reactor.now();
-        let is_complete = colds.is_empty() && remote.shards() == 0;
+        let is_complete = disk_entries.is_empty() && remote.shards() == 0;
         let timeout_at = match pending.origin {
             _ if is_complete => None,
             FetchOrigin::Client(to) => {
@@ -484,14 +516,10 @@ impl PendingFetches {
         });
         pending.fetches = fetches;
         pending.results = results;
-        pending.reading.extend(colds.iter().map(|it| (it.at, None)));
+        pending.reading.extend(disk_entries.iter().map(|entry| (entry.at, None)));
         if is_complete {
             return self.end_pass_if_complete(cx, key);
         }
-        let session = match session_mode {
-            FetchSessionMode::Session(session) => Some(session),
-            _ => None,
-        };
         for (shard, fetches) in remote.into_groups() {
             let part = FetchPart {
                 request: key,
@@ -505,17 +533,17 @@ impl PendingFetches {
             };
             cx.post(shard, BusMessage::Fetch(part));
         }
-        for ColdEntry { at, bytes_max, cold } in colds {
-            self.begin_cold(cx, FetchEntry { request: key, pass, at }, bytes_max, cold);
+        for DiskEntry { at, bytes_max, disk_read } in disk_entries {
+            self.begin_disk_read(cx, FetchEntry { request: key, pass, at }, bytes_max, disk_read);
         }
     }
 
     /// Reads each entry from memory, and lists the entries that need the disk or another shard.
     /// This shard may read its `share` of the `whole` limit, in bytes.
-    fn read_fetches(
+    fn read_entries(
         &mut self,
         cx: &mut Context<'_>,
-        fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
+        fetches: &[(PartitionFetch, EntryLocation)],
         share: usize,
         whole: usize,
         requester: FetchRequester,
@@ -523,8 +551,10 @@ impl PendingFetches {
     ) -> FetchPassResults {
         let mut left = share;
         let mut results = Vec::with_capacity(fetches.len());
-        let mut colds = Vec::new();
+        let mut disk_entries = Vec::new();
         let mut remote = ByShard::default();
+        // Until an entry has records, a batch is returned even if it exceeds the limits. So a
+        // consumer gets past a large batch (KIP-74).
         let mut found = false;
         for (at, (fetch, location)) in fetches.iter().enumerate() {
             let result = match *location {
@@ -537,35 +567,38 @@ impl PendingFetches {
                 }
                 location => {
                     let bytes_max = fetch.bytes_max.min(left);
-                    let (result, cold) = self.fetch_partition(
+                    let (result, disk_read) = self.fetch_partition(
                         cx, fetch, location, requester, isolation, bytes_max, !found,
                     );
                     // Skip the disk read if the response is already full.
-                    let cold = cold.filter(|_| bytes_max > 0 || !found);
+                    let disk_read = disk_read.filter(|_| bytes_max > 0 || !found);
                     left = left.saturating_sub(result.bytes());
-                    found |= result.bytes() > 0 || cold.is_some();
-                    if let Some(PendingDiskRead::Records(plan)) = &cold {
+                    found |= result.bytes() > 0 || disk_read.is_some();
+                    if let Some(PendingDiskRead::Records(plan)) = &disk_read {
                         left = left.saturating_sub(bytes_at_most(plan, bytes_max));
                     }
-                    colds.extend(cold.map(|cold| ColdEntry { at, bytes_max, cold }));
+                    if let Some(disk_read) = disk_read {
+                        disk_entries.push(DiskEntry { at, bytes_max, disk_read });
+                    }
                     result
                 }
             };
             results.push(result);
         }
-        FetchPassResults { results, colds, remote }
+        FetchPassResults { results, disk_entries, remote }
     }
 
     /// Reads what an entry of a pass wants from files.
-    fn begin_cold(
+    fn begin_disk_read(
         &mut self,
         cx: &mut Context<'_>,
         entry_ref: FetchEntry,
         bytes_max: usize,
-        cold: PendingDiskRead,
+        disk_read: PendingDiskRead,
     ) {
         let FetchEntry { request, pass, at } = entry_ref;
-        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+        let Some(pending) = self.pending.get_mut(request).filter(|pending| pending.pass == pass)
+        else {
             return;
         };
         let (_, location) = pending.fetches[at];
@@ -574,12 +607,8 @@ impl PendingFetches {
             unreachable!("it is read from the disk")
         };
         let upto = result.readable(pending.isolation);
-        let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
-            location
-        else {
-            return;
-        };
-        match cold {
+        let Some(log_key) = local_log(location) else { return };
+        match disk_read {
             PendingDiskRead::Records(plan) => {
                 let purpose = ReadPurpose::Fetch { entry_ref, from, upto, bytes_max };
                 let read = ColdRead { log_key, purpose, plan: within_a_read(plan) };
@@ -597,7 +626,7 @@ impl PendingFetches {
         &self,
         cx: &mut Context<'_>,
         fetch: &PartitionFetch,
-        location: Result<PartitionLocation, ErrorCode>,
+        location: EntryLocation,
         requester: FetchRequester,
         isolation: IsolationLevel,
         bytes_max: usize,
@@ -621,6 +650,7 @@ impl PendingFetches {
         cx.logs.add_work(log_key, work::OF_READ);
         let mut result = replicas::admit(cx, log_key, fetch, requester)
             .unwrap_or_else(|code| FetchedPartition::error(fetch, code));
+        // An urgent result, such as an error, is sent at once and has no records.
         let Some(replica) = cx.logs.get(log_key).filter(|_| !result.is_urgent()) else {
             return (result, None);
         };
@@ -643,7 +673,7 @@ impl PendingFetches {
             Ok(RemoteReadResult::Records(slices, aborted)) => {
                 result.tiered = RecordTier::Bucket;
                 result.aborted = aborted;
-                Ok(ReadPlan::Memory { bytes: slices.iter().map(|it| it.len()).sum(), slices })
+                Ok(ReadPlan::Memory { bytes: slices.iter().map(|slice| slice.len()).sum(), slices })
             }
             Err(RemoteReadObstacle::Loading | RemoteReadObstacle::Unavailable) => {
                 result.tiered = RecordTier::Awaited;
@@ -651,7 +681,7 @@ impl PendingFetches {
             }
             Err(RemoteReadObstacle::Refused(code)) => Err(code),
         };
-        let (bytes, cold) = match plan {
+        let (bytes, disk_read) = match plan {
             Ok(ReadPlan::Empty) => (0, None),
             Ok(ReadPlan::Memory { slices, .. }) => {
                 result.slices = slices;
@@ -664,7 +694,7 @@ impl PendingFetches {
         if let Some((throttle, rate)) = throttle {
             throttle.record(cx.reactor.steady_ms(), bytes, rate);
         }
-        (result, cold)
+        (result, disk_read)
     }
 
     /// Whether a read is for another broker's repair.
@@ -672,7 +702,9 @@ impl PendingFetches {
         let ReadPurpose::Fetch { entry_ref: FetchEntry { request, .. }, .. } = purpose else {
             return false;
         };
-        self.pending.get(request).is_some_and(|it| it.requester == FetchRequester::Repairer)
+        self.pending
+            .get(request)
+            .is_some_and(|pending| pending.requester == FetchRequester::Repairer)
     }
 
     /// A read from files, for a fetch, has ended.
@@ -683,7 +715,8 @@ impl PendingFetches {
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
         let FetchEntry { request, pass, at } = entry_ref;
-        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+        let Some(pending) = self.pending.get_mut(request).filter(|pending| pending.pass == pass)
+        else {
             return;
         };
         let step = match pending.reading.get_mut(&at).and_then(Option::take) {
@@ -720,7 +753,8 @@ impl PendingFetches {
     /// If everything was read once: responds, or waits for more.
     fn end_pass_if_complete(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         let pending = &self.pending[key];
-        if !pending.reading.is_empty() || pending.machine.pass().is_none_or(|it| it.open_shards > 0)
+        if !pending.reading.is_empty()
+            || pending.machine.pass().is_none_or(|pass| pass.open_shards > 0)
         {
             return;
         }
@@ -730,7 +764,10 @@ impl PendingFetches {
         let now = cx.reactor.now();
         let summary = self.summarize(cx, key);
         let pending = &mut self.pending[key];
-        match self.queues.apply(key, &mut pending.machine, |it| it.after_pass(now, summary)) {
+        match self
+            .queues
+            .apply(key, &mut pending.machine, |machine| machine.after_pass(now, summary))
+        {
             FetchDecision::Respond => return self.respond(cx, key),
             FetchDecision::Watch => match pending.session_mode {
                 FetchSessionMode::Session(session) => self.watch_session(cx, key, session),
@@ -747,12 +784,13 @@ impl PendingFetches {
         self.pending[key].results.iter_mut().for_each(FetchedPartition::clear);
     }
 
-    /// What [`FetchedPartition::marks`] would be now.
+    /// What [`FetchedPartition::marks`] would be now. If they differ, a new read would find more.
     fn marks(&self, cx: &Context<'_>, log_key: LogKey) -> Option<(i64, i64, i64, i32, u32)> {
-        let (it, epoch) = cx.logs.get(log_key).map(|it| (&it.partition, it.partition_epoch))?;
-        let log_start = it.log.log_start_offset();
-        let durable = it.log.durable_offset();
-        Some((it.high_watermark(), log_start, durable, epoch, it.bucket_wakes()))
+        let LocalReplica { partition, partition_epoch, .. } = cx.logs.get(log_key)?;
+        let log_start = partition.log.log_start_offset();
+        let durable = partition.log.durable_offset();
+        let high_watermark = partition.high_watermark();
+        Some((high_watermark, log_start, durable, *partition_epoch, partition.bucket_wakes()))
     }
 
     /// Begins or ends watching the partitions of fetch `key` that are here.
@@ -765,11 +803,7 @@ impl PendingFetches {
     ) {
         let Some(pending) = self.pending.get(key) else { return };
         for (_, location) in &pending.fetches {
-            let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
-                *location
-            else {
-                continue;
-            };
+            let Some(log_key) = local_log(*location) else { continue };
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
             if begin {
                 replica.partition.watch(watcher)
@@ -782,7 +816,7 @@ impl PendingFetches {
     /// A watched partition has more. The fetch reads it in [`PendingFetches::run_woken`].
     pub fn wake_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         if let Some(pending) = self.pending.get_mut(key) {
-            self.queues.apply(key, &mut pending.machine, |it| it.wake(cx.reactor.now()));
+            self.queues.apply(key, &mut pending.machine, |machine| machine.wake(cx.reactor.now()));
         }
     }
 
@@ -800,7 +834,7 @@ impl PendingFetches {
 
     /// Runs a pass of a waiting fetch. Does nothing if a pass is already in progress.
     fn resume_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
-        if self.pending.get(key).is_some_and(|it| it.machine.pass().is_none()) {
+        if self.pending.get(key).is_some_and(|pending| pending.machine.pass().is_none()) {
             self.fetch_pass(cx, key);
         }
     }
@@ -827,6 +861,7 @@ impl PendingFetches {
     fn respond_to_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey, to: ResponseTarget) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let now = cx.reactor.now();
+        // If unread responses fill the memory, the fetch runs another pass later. A stop cannot wait.
         if let Err(bytes) = pending.fit(cx, to.conn)
             && !cx.metadata.stopping
         {
@@ -844,7 +879,7 @@ impl PendingFetches {
         } else {
             self.slow.remove(&to.conn);
         };
-        if results.iter().any(|it| !matches!(it.tiered, RecordTier::Local(_))) {
+        if results.iter().any(|result| !matches!(result.tiered, RecordTier::Local(_))) {
             self.bucket_readers.insert(to.conn, cx.reactor.now());
         }
         count_fetched(cx, pending.requester, &pending.fetches, &results);
@@ -858,6 +893,7 @@ impl PendingFetches {
                 self.incremental_response(cx, session, key, &pending, results)
             }
         };
+        // The session may have been evicted while the fetch waited.
         let gone = session == 0 && matches!(pending.session_mode, FetchSessionMode::Session(_));
         let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
         let response = fetch::build_response(
@@ -907,20 +943,17 @@ impl PendingFetches {
         session: Option<SessionKey>,
     ) {
         let Some(pending) = self.pending.get(key) else { return };
-        let moved: Vec<u32> = pending
-            .fetches
-            .iter()
-            .zip(&pending.results)
-            .filter(|((_, location), result)| {
-                let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
-                    *location
-                else {
-                    return false;
-                };
-                result.high_watermark >= 0 && self.marks(cx, log_key) != Some(result.marks())
-            })
-            .map(|((fetch, _), _)| fetch.session_index)
-            .collect();
+        // The partitions are watched only from now on. One that has got more records since it was
+        // read would wake nobody, so the asking shard is told of it right behind the results.
+        let mut moved = Vec::new();
+        for ((fetch, location), result) in pending.fetches.iter().zip(&pending.results) {
+            if let Some(log_key) = local_log(*location)
+                && result.high_watermark >= 0
+                && self.marks(cx, log_key) != Some(result.marks())
+            {
+                moved.push(fetch.session_index);
+            }
+        }
         match session {
             None => self.watch_all(cx, key, FetchWatcher { shard, request }, true),
             Some(session) => self.watch_partitions(cx, key, shard, session),
@@ -928,10 +961,12 @@ impl PendingFetches {
         let Some(PendingFetch { results, machine, .. }) = self.remove(key) else { return };
         let lacks_memory = machine.pass().is_some_and(|pass| pass.lacks_memory);
         cx.post(shard, BusMessage::Fetched { request, pass, results, lacks_memory });
-        match session {
-            _ if moved.is_empty() => {}
-            None => cx.post(shard, BusMessage::Wake { request }),
-            Some(key) => moved.into_iter().for_each(|it| cx.outbox.moved.push(shard, (key, it))),
+        if let Some(session) = session {
+            for session_index in moved {
+                cx.outbox.moved.push(shard, (session, session_index));
+            }
+        } else if !moved.is_empty() {
+            cx.post(shard, BusMessage::Wake { request });
         }
     }
 
@@ -946,11 +981,7 @@ impl PendingFetches {
     ) {
         let Some(pending) = self.pending.get(key) else { return };
         for (fetch, location) in &pending.fetches {
-            let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
-                *location
-            else {
-                continue;
-            };
+            let Some(log_key) = local_log(*location) else { continue };
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
             let watcher = SessionWatcher { shard, session, session_index: fetch.session_index };
             replica.partition.watch_session(watcher);
@@ -966,7 +997,8 @@ impl PendingFetches {
         results: Vec<FetchedPartition>,
         lacks_memory: bool,
     ) {
-        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+        let Some(pending) = self.pending.get_mut(request).filter(|pending| pending.pass == pass)
+        else {
             return;
         };
         if lacks_memory {

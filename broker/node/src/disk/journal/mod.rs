@@ -1,6 +1,10 @@
 //! A shard's journals. They turn the appends of all logs in a turn into one write, for which the
 //! acknowledgements wait. The logs write their segments later, in large pieces.
 //!
+//! A shard has up to two journals in each log directory. The *cached* one is written to the page
+//! cache, and serves logs with the durability `written`. The *flushed* one is written to the disk
+//! and flushed, and serves logs with `synced`.
+//!
 //! Each journal has a [`JournalPolicy`](ringlog_storage::journal::JournalPolicy), which makes all
 //! decisions. This module tells it the shard's state, and [`writing`] does the writes that it asks
 //! for.
@@ -48,6 +52,7 @@ impl Journals {
     /// Before the logs of a turn are committed: journals their new records, so that the same commit
     /// can acknowledge them.
     pub fn begin_commit(&mut self, cx: &mut Context<'_>) {
+        // A journal that hears of a shortage makes its logs write their segments, which frees memory.
         // Unwritten records cannot be evicted, and requests and reads need the other half.
         let is_short_of_memory = std::mem::take(&mut cx.disk.is_short_of_memory)
             || cx.logs.held_bytes > cx.reactor.pool().budget_bytes() as u64 / 2;
@@ -70,6 +75,7 @@ impl Journals {
                 }
             }
         }
+        // The logs stay marked, because their commits follow.
         for index in 0..cx.logs.dirty().len() {
             cx.logs.prefetch_ahead(cx.logs.dirty()[index..].iter());
             self.offer(cx, cx.logs.dirty()[index]);
@@ -80,6 +86,8 @@ impl Journals {
     /// Tells a log whether its new records go into a journal, or straight into their segment.
     pub fn offer(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        // A log that is leaving must get its records into its segments anyway. Nobody waits for the
+        // acknowledgements of a follower that is far behind. A journal would only add a write.
         let is_awaited = !replica.is_leaving() && !replica.is_far_behind();
         let log = &mut replica.partition.log;
         let kind = log.journal_kind() as usize;
@@ -152,7 +160,7 @@ impl Journals {
 
     /// Whether every log directory has journals, and their last writes have succeeded.
     pub fn is_sound(&self) -> bool {
-        self.0.iter().all(|it| it.iter().any(Option::is_some))
-            && self.all().all(|it| !it.policy.has_failed())
+        self.0.iter().all(|of_dir| of_dir.iter().any(Option::is_some))
+            && self.all().all(|journal| !journal.policy.has_failed())
     }
 }
