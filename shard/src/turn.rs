@@ -153,7 +153,7 @@ impl<S: Service> Shard<S> {
             ring.ring_doorbell(descriptor);
         });
         ring.submit()?;
-        // An operation names its socket by a descriptor, which must stay valid until the submission.
+        // An operation names its socket by a descriptor, which must stay valid up to the submit.
         while let Some(socket) = sockets_to_close.pop() {
             ring.close(socket);
         }

@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - A replica that is in no directory is created empty only if it cannot be in an absent one.
-//! - The journals are replayed only when it is settled which log of a replica counts.
+//! - The journals are removed only when it is settled which log of a replica counts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -198,7 +198,8 @@ fn settle_copies(
     Ok(moves)
 }
 
-/// Runs [`recover`] in each directory. `metadata` is the first one.
+/// Runs [`recover`] in each directory. `metadata` is the directory with the node's metadata, which
+/// need not be among `dirs`.
 fn recover_dirs(
     config: &Config,
     dirs: &[LogDir],
@@ -500,7 +501,7 @@ struct LogToOpen<'a> {
     is_withheld: bool,
 }
 
-/// Whether a log has all that its checkpoints know of.
+/// Whether nothing suggests that a log has lost records. A log that could not be opened passes.
 fn has_all_records(log: &OpenedLog, image: &MetadataImage) -> bool {
     let Some(Ok((opened, report))) = &log.opened else { return true };
     !report.lost_below_recovery_point

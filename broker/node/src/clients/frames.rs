@@ -2,8 +2,8 @@
 //! cannot be handled now is held back and retried later.
 //!
 //! A *frame* is one request with its size in front. It goes through `on_bytes`, `handle_frames`,
-//! `handle_frame` and `begin_request`, and its response comes back through `respond`. A connection
-//! whose next frame has to wait is *stalled*.
+//! `guard_frame`, `handle_frame` and `begin_request`, and its response comes back through
+//! `respond`. A connection whose next frame has to wait is *stalled*.
 //!
 //! Invariants: a frame that is complete in the receive buffer is handled there, without a copy. A
 //! stalled connection stops receiving, so it keeps at most the bytes that had already arrived.
@@ -373,7 +373,7 @@ impl ClientConnections {
         }
     }
 
-    /// Lets `conn` go on, if what it waited for is there.
+    /// Tries the next frame of a stalled connection again, unless it waits for admission.
     pub fn unstall(&mut self, cx: &mut Context<'_>, components: &mut Components, conn: ConnId) {
         if cx.metadata.stopping {
             return;
@@ -600,7 +600,8 @@ fn waits_for_responses(
 }
 
 /// Queues a response. Its *splices* are the records of a fetch, each with its position in the
-/// encoded bytes. They are sent from the memory of their logs, unless the client reads too slowly.
+/// encoded bytes. They are sent from the memory of their logs, unless unsent responses already pin
+/// too much of that memory.
 fn send(cx: &mut Context<'_>, conn: ConnId, response: EncodedResponse<Slice>) {
     if response.splices.is_empty() {
         return cx.reactor.send_owned(conn, response.bytes);

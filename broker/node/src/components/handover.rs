@@ -94,7 +94,7 @@ enum Release {
 }
 
 impl ShardHandover {
-    /// Has these partitions moved to these shards. Only shard 0 may call this.
+    /// Asks for the moves of these partitions to these shards. Only shard 0 may call this.
     pub fn request(&mut self, moves: Vec<(TopicPartition, ShardId)>) {
         self.wanted.extend(moves);
     }

@@ -2,12 +2,17 @@
 //! `logs/lifecycle.rs` carries the actions out.
 //!
 //! ```text
-//!    Serving ◄──────► Moving ──► leaves for another directory or shard
-//!     │   │             │
-//!     │   └──► Failed ◄─┘ ─────► leaves, to be opened again
-//!     │          │
-//!     └──────────┴──► Removing ► leaves for good
+//! Serving ◄──► Moving ────► leaves for another directory or shard
+//!    │           │
+//!    └─────┬─────┘
+//!          ├────► Failed ──► leaves, to be opened again
+//!          ▼        │
+//!       Removing ◄──┘
+//!          └───────────────► leaves for good
 //! ```
+//!
+//! The *table* is the shard's [`OpenLogs`](super::logs::OpenLogs). A log that leaves it is closed,
+//! unless it changes its shard.
 //!
 //! A follower also leaves the table for a truncation. Its partition asks for that, so the request
 //! is one of the [`LogFacts`], and no state.

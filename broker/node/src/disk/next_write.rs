@@ -3,6 +3,10 @@
 //!
 //! The [journal](super::journal) has decided before this. If it has taken the records, they are
 //! acknowledged already, and the log's segments are in no hurry.
+//!
+//! Records are *due* when the log wants them written: at once if no journal has them, and otherwise
+//! when enough have come together, or the journal needs its room. A log's *turn* is the moment at
+//! which the scheduler takes it from its queue.
 
 use ringlog_dirs::scheduler::IoClass;
 
@@ -23,7 +27,8 @@ pub struct WriteFacts {
     pub has_promised_flush: bool,
     /// Whether acknowledged records are only in a journal, whose room they take.
     pub needs_journal: bool,
-    /// Whether the log copies records that its leader has long acknowledged, and is not leaving.
+    /// Whether the log copies records that its leader has long acknowledged, and is not about to
+    /// leave the shard's table.
     pub is_catching_up: bool,
     /// Whether the log is being removed.
     pub is_removing: bool,
@@ -43,7 +48,7 @@ pub enum NextWrite {
     /// Producers wait, and the log is idle. All its operations wait for its turn, which limits the
     /// commits in flight. Records that arrive meanwhile join the same write.
     GroupCommit,
-    /// Producers wait, and the log is busy. It has had its turn, so it writes everything now.
+    /// Producers wait, and the log is busy. It writes everything now, without a turn.
     Direct,
     /// Somebody waits. The records go to the device if that is free, or else into the page cache.
     DirectIfFree,
@@ -84,7 +89,8 @@ impl WriteFacts {
         }
     }
 
-    /// The scheduler's class in which the log waits for its turn.
+    /// The scheduler's class in which the log waits for its turn. [`IoClass::Behind`] is for
+    /// write-behind, for which no acknowledgement waits.
     pub fn class(&self) -> IoClass {
         if self.may_use_page_cache() || self.is_journaled || self.is_removing {
             IoClass::Behind

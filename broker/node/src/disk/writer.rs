@@ -1,6 +1,8 @@
 //! Submits the disk operations of logs (writes, flushes, new files), and reports the results back
 //! to the logs.
 //!
+//! To *commit* a log is to submit the operations that it wants now.
+//!
 //! Records go to the device with direct I/O, and logs take turns in the scheduler's queue. If the
 //! volume cannot take the records in time, they go into the page cache instead. They are then the
 //! log's *backlog*, and the log uses its turns for their write-back. Linux bounds the backlog by
@@ -74,7 +76,7 @@ struct FailedJob {
     job: FileJob,
 }
 
-/// Which of a log's writes to the device are submitted. Its other operations always are.
+/// Which of a log's writes to the device are submitted. This does not limit its other operations.
 #[derive(Clone, Copy)]
 enum WriteAllowance {
     /// None, because they wait for the log's turn.
@@ -124,12 +126,12 @@ impl DiskWriter {
             NextWrite::Queue => _ = self.submit(cx, log_key, WriteAllowance::Nothing),
             NextWrite::GroupCommit => {}
             NextWrite::Direct => {
-                // What the log cannot write yet waits for an operation in flight, and not for a turn.
+                // What the log cannot write yet waits for an operation in flight, not for a turn.
                 self.submit(cx, log_key, WriteAllowance::Unqueued);
                 return;
             }
             NextWrite::DirectIfFree => {
-                // Asking claims a place in the volume's queue, so the answer is not among the facts.
+                // Asking claims a place in the volume's queue, so the answer is not a mere fact.
                 let scheduler = &mut cx.disk.dirs[replica.dir].scheduler;
                 if scheduler.is_free(cx.reactor.now(), IoClass::Behind) {
                     self.submit(cx, log_key, WriteAllowance::Turn(IoClass::Behind));
@@ -203,7 +205,7 @@ impl DiskWriter {
     ) {
         let dir = cx.logs.dir_of(log_key);
         let growth = cx.log_dir(log_key).growth;
-        // Preallocation only saves time, so the log is told that it has succeeded if it is left out.
+        // Preallocation only saves time. If it is left out, the log is told that it has succeeded.
         let preallocates = growth != FileGrowth::ByWrites && may_preallocate(cx, log_key, &op);
         if !preallocates {
             match &mut op.kind {
@@ -408,7 +410,7 @@ impl DiskWriter {
         cx.logs.touch(log_key);
     }
 
-    /// Opens the segments that wait for a descriptor, taking handles from idle logs as needed.
+    /// Opens the segments that wait for a descriptor, taking handles from other logs as needed.
     pub fn open_waiting_segments(&mut self, cx: &mut Context<'_>) {
         while !self.opens.is_empty() {
             if cx.disk.handles.has_capacity() {
@@ -454,7 +456,7 @@ impl DiskWriter {
                 tracing::warn!("{}", saturation_warning(&dir.path));
             }
             // A log that waits in the queue gets no commit, so it would not notice that the volume
-            // has fallen behind. The commit moves its records to the page cache, which frees memory.
+            // has fallen behind. The commit frees memory by moving records to the page cache.
             let mut backlog_bytes = 0;
             for request in state.scheduler.queued(IoClass::Behind) {
                 if let QueuedIo::Commit(log_key, _) = *request
@@ -572,7 +574,8 @@ fn spawn_job_on(cx: &mut Context<'_>, dir: DirIndex, queue: JobQueue, token: u64
     });
 }
 
-/// Runs on a helper thread. `lease` says how a segment is opened.
+/// Runs on a helper thread. `lease` has the I/O mode and the descriptor's lease, if `kind` opens a
+/// segment.
 fn run_blocking(
     data: &DataDir,
     dir: &Path,

@@ -107,8 +107,8 @@ fn sum(pools: &[PoolReport], bytes_of: impl Fn(&PoolReport) -> f64) -> f64 {
     pools.iter().map(bytes_of).sum()
 }
 
-/// Lets old intake count less. Records age by what follows them, and not by the time, so a node that
-/// has gone quiet keeps the cache of its last busy shard.
+/// Lets old intake count less. Records age by what follows them, and not by the time, so a node
+/// that has gone quiet keeps the cache of its last busy shard.
 fn age_intakes(pools: &mut [PoolReport]) {
     let own: usize = pools.iter().map(|pool| pool.own).sum();
     let intake: usize = pools.iter().map(|pool| pool.intake).sum();

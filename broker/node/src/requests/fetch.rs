@@ -2,7 +2,7 @@
 //!
 //! A *pass* reads the available records of each partition: from memory, from files, or from the
 //! owning shard. If that is not enough, the fetch watches its partitions, and another pass runs
-//! when a high watermark moves (rule 45 of `wire/PROTOCOL.md`). [`state`] makes these decisions,
+//! when a high watermark rises (rule 45 of `wire/PROTOCOL.md`). [`state`] makes these decisions,
 //! and this module carries them out. A connection has one fetch in progress at a time. A fetch on
 //! behalf of another shard works the same way with a different [`FetchOrigin`]. An incremental
 //! fetch (KIP-227) reads only its session's active partitions ([`sessions`]).
@@ -861,7 +861,7 @@ impl PendingFetches {
     fn respond_to_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey, to: ResponseTarget) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let now = cx.reactor.now();
-        // If unread responses fill the memory, the fetch runs another pass later. A stop cannot wait.
+        // If unread responses fill the memory, another pass runs later. A stop cannot wait.
         if let Err(bytes) = pending.fit(cx, to.conn)
             && !cx.metadata.stopping
         {

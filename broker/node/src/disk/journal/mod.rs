@@ -1,13 +1,14 @@
-//! A shard's journals. They turn the appends of all logs in a turn into one write, for which the
-//! acknowledgements wait. The logs write their segments later, in large pieces.
+//! A shard's journals. They turn the appends of all logs in one turn of the event loop into one
+//! write, for which the acknowledgements wait. The logs write their segments later, in large
+//! pieces.
 //!
 //! A shard has up to two journals in each log directory. The *cached* one is written to the page
 //! cache, and serves logs with the durability `written`. The *flushed* one is written to the disk
 //! and flushed, and serves logs with `synced`.
 //!
-//! Each journal has a [`JournalPolicy`](ringlog_storage::journal::JournalPolicy), which makes all
-//! decisions. This module tells it the shard's state, and [`writing`] does the writes that it asks
-//! for.
+//! Each journal has a [`JournalPolicy`](ringlog_storage::journal::JournalPolicy), which decides
+//! what is journaled and when room is reclaimed. This module tells it the shard's state, and
+//! [`writing`] does the writes that it asks for.
 
 mod writing;
 
@@ -52,7 +53,7 @@ impl Journals {
     /// Before the logs of a turn are committed: journals their new records, so that the same commit
     /// can acknowledge them.
     pub fn begin_commit(&mut self, cx: &mut Context<'_>) {
-        // A journal that hears of a shortage makes its logs write their segments, which frees memory.
+        // In a shortage, a journal makes its logs write their segments, which frees memory.
         // Unwritten records cannot be evicted, and requests and reads need the other half.
         let is_short_of_memory = std::mem::take(&mut cx.disk.is_short_of_memory)
             || cx.logs.held_bytes > cx.reactor.pool().budget_bytes() as u64 / 2;
