@@ -7,7 +7,6 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
 
 use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
@@ -25,6 +24,7 @@ use crate::context::log_state::{LogMoveStep, LogState};
 use crate::files::read_cache::SegmentKey;
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
+use crate::message::handover::{PortableReplica, PortableState};
 
 /// A review of this many logs takes about a millisecond, so no more are left to the next tick.
 const UNREVIEWED_MAX: usize = 2048;
@@ -54,27 +54,6 @@ impl CachedLogSummary {
             unwritten_bytes: log.unwritten_bytes(),
         }
     }
-}
-
-/// What a shard knows about a log, and what must still be known after a move to another shard.
-#[derive(Debug, Default)]
-pub struct PortableState {
-    /// Whether recovery has missed flushed records, and the partition has had no leader since.
-    pub is_damaged: bool,
-    /// When `flush.ms` demands the next flush, in milliseconds of the steady clock.
-    pub flush_due_ms: Option<i64>,
-    /// When the log was last read from the disk.
-    pub read_at: Option<Instant>,
-}
-
-/// All of a [`LocalReplica`] that goes to another shard.
-pub struct PortableReplica {
-    pub partition: Partition<LogMemory>,
-    pub topic_partition: TopicPartition,
-    pub dir: DirIndex,
-    /// The handles of the open segments. The new shard counts them against its own limit.
-    pub files: Vec<(FileId, File)>,
-    pub portable: PortableState,
 }
 
 /// A partition and the handles of its open segments.

@@ -1,7 +1,7 @@
 //! Implements `flush.ms`: a log is flushed that long after its first unflushed append.
 //!
-//! Each log has its own [deadline](crate::context::logs::PortableState::flush_due_ms), which goes
-//! with it to another shard. This file keeps only an index of the deadlines.
+//! Each log has its own [deadline](crate::message::handover::PortableState::flush_due_ms), which
+//! goes with it to another shard. This file keeps only an index of the deadlines.
 
 use std::collections::BTreeSet;
 

@@ -39,11 +39,12 @@ use self::moves::LogDirMoves;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
 use crate::context::log_state::{FailedLogAction, LogDeparture, LogFacts, LogState};
-use crate::context::logs::{LocalReplica, PortableState};
+use crate::context::logs::LocalReplica;
 use crate::context::shared::ClosedLog;
 use crate::logs::outages::DiskOutages;
 use crate::memory::pool::{LogMemory, PoolMemory};
 use crate::message::event::ShardEvent;
+use crate::message::handover::PortableState;
 use crate::message::{AfterCheckpoint, BusMessage, JobCompletion, Opened};
 
 /// A log that was opened before its shard started.

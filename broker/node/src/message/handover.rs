@@ -1,13 +1,17 @@
 //! The messages that move a partition to another shard. `components/handover.rs` has their order.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use ringlog_ids::ShardId;
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_partition::refused::ProducerOrder;
+use ringlog_partition::replica::Partition;
+use ringlog_shard::fs::File;
+use ringlog_storage::FileId;
 use ringlog_storage::journal::JournalFences;
 
-use crate::context::logs::PortableReplica;
+use crate::memory::pool::LogMemory;
 
 /// One attempt to move a partition.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +21,27 @@ pub struct ShardMove {
     pub partition: TopicPartition,
     pub from: ShardId,
     pub to: ShardId,
+}
+
+/// What a shard knows about a log, and what must still be known after a move to another shard.
+#[derive(Debug, Default)]
+pub struct PortableState {
+    /// Whether recovery has missed flushed records, and the partition has had no leader since.
+    pub is_damaged: bool,
+    /// When `flush.ms` demands the next flush, in milliseconds of the steady clock.
+    pub flush_due_ms: Option<i64>,
+    /// When the log was last read from the disk.
+    pub read_at: Option<Instant>,
+}
+
+/// All of a local replica that goes to another shard.
+pub struct PortableReplica {
+    pub partition: Partition<LogMemory>,
+    pub topic_partition: TopicPartition,
+    pub dir: DirIndex,
+    /// The handles of the open segments. The new shard counts them against its own limit.
+    pub files: Vec<(FileId, File)>,
+    pub portable: PortableState,
 }
 
 /// An open log between two shards. It has no chunk, and no operation in flight.

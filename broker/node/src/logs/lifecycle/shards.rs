@@ -12,10 +12,10 @@ use ringlog_storage::journal::JournalFences;
 use super::{LogManager, lead_or_follow, remove_from_table};
 use crate::context::Context;
 use crate::context::log_state::{LogMoveStep, LogState};
-use crate::context::logs::{LocalReplica, PortableReplica};
+use crate::context::logs::LocalReplica;
 use crate::files::segment_file::SegmentFile;
 use crate::message::event::ShardEvent;
-use crate::message::handover::HandedLog;
+use crate::message::handover::{HandedLog, PortableReplica};
 
 const CHANGING_SHARD: LogState = LogState::Moving(LogMoveStep::ChangingShard);
 
