@@ -1,5 +1,11 @@
-//! Measures the [work](crate::context::work) of each shard. Shard 0 has the partitions moved that
-//! the [plan](BalancePlanner) names, and saves the placement for the next start.
+//! Measures the [work](crate::context::work) of each shard, and moves partitions to even it out.
+//!
+//! ```text
+//! every shard:  measure_work ──► the shared table of measurements
+//! shard 0:      balance_shards ──► BalancePlanner, on a helper thread ──► planned ──► handovers
+//! ```
+//!
+//! Shard 0 also saves the *placement*, which is the shard of each partition, for the next start.
 //!
 //! Invariant: all shards measure over the same seconds, and a plan uses only measurements that have
 //! begun after the last move.
@@ -10,21 +16,24 @@ use std::sync::Arc;
 
 use ringlog_dirs::blocking::partition_dir;
 use ringlog_ids::{DirIndex, ShardId};
-use ringlog_metadata::placement::balance::{BalancePlanner, ShardWork};
+use ringlog_metadata::placement::balance::{BalanceDecision, BalancePlanner, Setback, ShardWork};
 use ringlog_metrics::counters::TrafficCounters;
 use ringlog_partition::datadir::SHARDS;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
 use ringlog_wire::api::describe_log_dirs::{NamedWork, ShardLoad};
 
 use super::Components;
+use super::handover::MoveOrigin;
 use crate::context::Context;
 use crate::message::JobCompletion;
 
-/// The length of one measurement, in milliseconds.
+/// The length of one measurement, in milliseconds. Each ends at a multiple of this on the steady
+/// clock, so the shards agree on the seconds without a message.
 const MEASUREMENT_MS: i64 = 10_000;
-/// A plan considers this many of a shard's busiest partitions.
+/// A plan considers this many of a shard's busiest partitions. The others count as fixed work.
 const CANDIDATES_MAX: usize = 256;
-/// The operator sees this many.
+/// `ringlog cluster shards` and `/health` name this many of a shard's busiest partitions.
 const NAMED_MAX: usize = 3;
 
 /// The work of a shard's connections in one measurement, in nanoseconds.
@@ -35,6 +44,32 @@ pub struct ConnectionsWork {
     pub busiest: (String, u64),
 }
 
+/// What a shard has done in a measurement that has just ended.
+struct Measurement {
+    length_ms: u64,
+    /// The mean share of its time in which the shard was not asleep, from 0 to 100.
+    busy_percent: u32,
+    /// The work of each log in nanoseconds, busiest first.
+    logs: Vec<(LogKey, u64)>,
+    connections: ConnectionsWork,
+}
+
+impl Measurement {
+    /// The work of all logs and connections, in nanoseconds.
+    fn total(&self) -> u64 {
+        self.connections.all + self.logs.iter().map(|(_, work)| work).sum::<u64>()
+    }
+
+    /// Turns nanoseconds of work into microseconds per second, or nanoseconds per millisecond.
+    fn rate(&self, work: u64) -> u64 {
+        work / self.length_ms
+    }
+
+    fn per_second(&self, count: u64) -> i64 {
+        (1000 * count / self.length_ms) as i64
+    }
+}
+
 /// One shard's part in the balancing.
 #[derive(Default)]
 pub struct ShardBalancer {
@@ -42,12 +77,13 @@ pub struct ShardBalancer {
     began_ms: i64,
     /// The shard's traffic until then.
     traffic: TrafficCounters,
-    /// The sum and the number of the samples of the shard's busy time, in percent.
-    busy: (u32, u32),
-    /// The result of the last measurement.
+    /// The sum of the samples of the shard's busy time since then, in percent.
+    busy_percent_sum: u32,
+    busy_samples: u32,
+    /// The result of the last measurement, as the operator sees it.
     pub load: ShardLoad,
-    /// Only shard 0 has this, and lends it to a helper thread for each plan.
-    pub planner: Option<BalancePlanner>,
+    /// Shard 0 has this if balancing is on, and lends it to a helper thread for each plan.
+    planner: Option<BalancePlanner>,
     /// On shard 0: the number of the placement's changes that the file has, or is getting.
     saved_changes: u64,
     is_saving: bool,
@@ -59,8 +95,9 @@ impl ShardBalancer {
     pub fn start(&mut self, cx: &Context<'_>) {
         self.began_ms = cx.reactor.steady_ms();
         self.load.shard = cx.metadata.shard.index() as i32;
-        let plans = cx.metadata.shard == ShardId::FIRST && cx.shared.config.balances_shards;
-        self.planner = plans.then(BalancePlanner::default);
+        if cx.metadata.shard == ShardId::FIRST && cx.shared.config.balances_shards {
+            self.planner = Some(BalancePlanner::default());
+        }
     }
 
     /// When the running measurement ends, in milliseconds of the steady clock.
@@ -68,101 +105,164 @@ impl ShardBalancer {
         (self.began_ms / MEASUREMENT_MS + 1) * MEASUREMENT_MS
     }
 
+    /// A move that the planner had asked for was given up.
+    pub(super) fn move_failed(&mut self) {
+        // The planner is never lent during a handover.
+        if let Some(planner) = &mut self.planner {
+            planner.move_failed();
+        }
+    }
+
+    /// Ends the running measurement, and begins the next one.
+    fn end_measurement(
+        &mut self,
+        cx: &mut Context<'_>,
+        connections: ConnectionsWork,
+    ) -> Measurement {
+        let now_ms = cx.reactor.steady_ms();
+        let length_ms = (now_ms - self.began_ms) as u64;
+        let busy_percent = self.busy_percent_sum / self.busy_samples.max(1);
+        self.began_ms = now_ms;
+        self.busy_percent_sum = 0;
+        self.busy_samples = 0;
+
+        let mut logs = cx.logs.take_work();
+        logs.sort_by_key(|(_, work)| Reverse(*work));
+        Measurement { length_ms, busy_percent, logs, connections }
+    }
+
+    /// Puts a measurement into [`Self::load`].
+    fn publish(&mut self, cx: &Context<'_>, measurement: &Measurement) {
+        let mut partitions = Vec::new();
+        for &(log_key, work) in measurement.logs.iter().take(NAMED_MAX) {
+            let Some(replica) = cx.logs.get(log_key) else { continue };
+            let name = partition_dir(&replica.partition.topic.name, replica.partition.index);
+            partitions.push(NamedWork { name, work: measurement.rate(work) as i64 });
+        }
+        let (client, work) = &measurement.connections.busiest;
+        let traffic = cx.counters.traffic;
+        self.load = ShardLoad {
+            messages_in: measurement.per_second(traffic.messages_in - self.traffic.messages_in),
+            bytes_in: measurement.per_second(traffic.bytes_in - self.traffic.bytes_in),
+            bytes_out: measurement.per_second(traffic.bytes_out - self.traffic.bytes_out),
+            busy_percent: measurement.busy_percent as i32,
+            work: measurement.rate(measurement.total()) as i64,
+            connections_work: measurement.rate(measurement.connections.all) as i64,
+            partitions,
+            connection: NamedWork { name: client.clone(), work: measurement.rate(*work) as i64 },
+            shard: self.load.shard,
+        };
+        self.traffic = traffic;
+    }
+
+    /// Has a helper thread write the placement, if that has changed.
     fn save_placement(&mut self, cx: &mut Context<'_>) {
         let placement = Arc::clone(&cx.shared.cluster.placement);
         let changes = placement.changes();
-        if !self.is_saving && std::mem::replace(&mut self.saved_changes, changes) != changes {
-            self.is_saving = true;
-            let data = cx.shared.dirs.open[DirIndex::FIRST].data.clone();
-            cx.spawn(DirIndex::FIRST, JobQueue::Unordered, move || {
-                JobCompletion::PlacementSaved(data.replace(SHARDS, placement.render().as_bytes()))
-            });
+        // With two writes at a time, the older placement could replace the newer one.
+        if self.is_saving || self.saved_changes == changes {
+            return;
         }
+        self.saved_changes = changes;
+        self.is_saving = true;
+        let data = cx.shared.dirs.open[DirIndex::FIRST].data.clone();
+        cx.spawn(DirIndex::FIRST, JobQueue::Unordered, move || {
+            JobCompletion::PlacementSaved(data.replace(SHARDS, placement.render().as_bytes()))
+        });
     }
 
     /// The write of the placement has ended. One that has failed is repeated.
     pub fn placement_saved(&mut self, result: io::Result<()>) {
         self.is_saving = false;
-        let has_failed_before = std::mem::replace(&mut self.has_failed_to_save, result.is_err());
-        if let Err(error) = result {
+        if let Err(error) = &result {
+            // Nothing counts as saved, so the next tick writes the file again.
             self.saved_changes = 0;
-            if !has_failed_before {
+            if !self.has_failed_to_save {
                 let what = "the shards of the partitions cannot be saved: retrying";
                 tracing::warn!(file = SHARDS, %error, "{what}");
             }
         }
+        self.has_failed_to_save = result.is_err();
     }
 }
 
 impl Components {
-    /// Ends a measurement, and tells shard 0 its result.
+    /// Ends a measurement, and leaves its result where shard 0 finds it.
     pub fn measure_work(&mut self, cx: &mut Context<'_>, connections: ConnectionsWork) {
-        let now_ms = cx.reactor.steady_ms();
-        let began_ms = std::mem::replace(&mut self.balancer.began_ms, now_ms);
-        // Nanoseconds in a millisecond are microseconds in a second.
-        let rate = |work: u64| work / (now_ms - began_ms) as u64;
-        let (busy, samples) = std::mem::take(&mut self.balancer.busy);
-        let busy_percent = busy / samples.max(1);
-
-        let mut logs = cx.logs.take_work();
-        logs.sort_by_key(|(_, work)| Reverse(*work));
-        let all = connections.all + logs.iter().map(|(_, work)| work).sum::<u64>();
-        cx.counters.balance.work_micros += all / 1000;
-        let busiest = logs.iter().filter_map(|&(key, work)| Some((cx.logs.get(key)?, rate(work))));
-        let named = busiest.clone().take(NAMED_MAX).map(|(replica, work)| NamedWork {
-            name: partition_dir(&replica.partition.topic.name, replica.partition.index),
-            work: work as i64,
-        });
-        let (name, work) = connections.busiest;
-        let traffic = cx.counters.traffic;
-        let before = std::mem::replace(&mut self.balancer.traffic, traffic);
-        let per_second = |count: u64| rate(1000 * count) as i64;
-        self.balancer.load = ShardLoad {
-            messages_in: per_second(traffic.messages_in - before.messages_in),
-            bytes_in: per_second(traffic.bytes_in - before.bytes_in),
-            bytes_out: per_second(traffic.bytes_out - before.bytes_out),
-            busy_percent: busy_percent as i32,
-            work: rate(all) as i64,
-            connections_work: rate(connections.all) as i64,
-            partitions: named.collect(),
-            connection: NamedWork { name, work: rate(work) as i64 },
-            shard: self.balancer.load.shard,
-        };
-
-        let candidates = busiest.take(CANDIDATES_MAX).map(|(it, work)| (it.topic_partition, work));
-        let movable = candidates.filter(|(it, _)| self.check_movable(cx, *it).is_ok());
-        let mut work = ShardWork { busy_percent, fixed: 0, partitions: movable.collect() };
-        work.fixed = rate(all) - work.total();
+        let began_ms = self.balancer.began_ms;
+        let measurement = self.balancer.end_measurement(cx, connections);
+        cx.counters.balance.work_micros += measurement.total() / 1000;
+        self.balancer.publish(cx, &measurement);
+        let work = self.work_for_planner(cx, &measurement);
         cx.shared.balance().measured.insert(cx.metadata.shard, (began_ms, work));
+    }
+
+    /// Divides a shard's work into that of the partitions which can move, and the rest.
+    fn work_for_planner(&self, cx: &Context<'_>, measurement: &Measurement) -> ShardWork {
+        let mut partitions = Vec::new();
+        let mut fixed = measurement.rate(measurement.total());
+        for &(log_key, work) in measurement.logs.iter().take(CANDIDATES_MAX) {
+            if let Some(replica) = cx.logs.get(log_key)
+                && self.check_movable(cx, replica.topic_partition).is_ok()
+            {
+                partitions.push((replica.topic_partition, measurement.rate(work)));
+                fixed -= measurement.rate(work);
+            }
+        }
+        ShardWork { busy_percent: measurement.busy_percent, fixed, partitions }
     }
 
     /// Once a tick: samples how busy the shard is. Shard 0 also has a plan made, if every shard has
     /// a new measurement.
     pub fn balance_shards(&mut self, cx: &mut Context<'_>) {
-        let (busy, samples) = &mut self.balancer.busy;
-        *busy += cx.reactor.busy_percent(cx.metadata.shard);
-        *samples += 1;
-        let config = &cx.shared.config;
-        if cx.metadata.shard != ShardId::FIRST || config.shards == 1 {
+        self.balancer.busy_percent_sum += cx.reactor.busy_percent(cx.metadata.shard);
+        self.balancer.busy_samples += 1;
+        if cx.metadata.shard != ShardId::FIRST || cx.shared.config.shards == 1 {
             return;
         }
         self.balancer.save_placement(cx);
-        if self.handover.is_active(cx) {
-            return;
-        }
-        let mut shared = cx.shared.balance();
-        let newest = shared.measured.values().map(|(began_ms, _)| began_ms / MEASUREMENT_MS).max();
-        shared.measured.retain(|_, (began_ms, _)| {
-            Some(*began_ms / MEASUREMENT_MS) == newest && Some(*began_ms) > self.handover.moved_ms
-        });
-        if shared.measured.len() == config.shards
+        if !self.handover.is_active(cx)
+            && let Some(measured) = self.take_measurements(cx)
             && let Some(mut planner) = self.balancer.planner.take()
         {
-            let measured = std::mem::take(&mut shared.measured);
-            let shards = Vec::from_iter(measured.into_values().map(|(_, work)| work));
+            // The search can take long with many shards, and shard 0 has clients to serve.
             cx.spawn_unordered(move || {
-                JobCompletion::BalancePlanned(planner.plan(shards), planner)
+                JobCompletion::BalancePlanned(planner.plan(measured), planner)
             });
+        }
+    }
+
+    /// The work of all shards in their order, once each has a measurement that a plan may use.
+    fn take_measurements(&self, cx: &Context<'_>) -> Option<Vec<ShardWork>> {
+        let mut shared = cx.shared.balance();
+        let newest_ms = shared.measured.values().map(|(began_ms, _)| *began_ms).max()?;
+        shared.measured.retain(|_, (began_ms, _)| {
+            // A shard that has stood still can be late with an earlier measurement.
+            let is_newest = *began_ms / MEASUREMENT_MS == newest_ms / MEASUREMENT_MS;
+            // A partition that has moved during a measurement is counted only in part.
+            is_newest && self.handover.moved_ms.is_none_or(|moved_ms| *began_ms > moved_ms)
+        });
+        if shared.measured.len() < cx.shared.config.shards {
+            return None;
+        }
+        let measured = std::mem::take(&mut shared.measured);
+        Some(measured.into_values().map(|(_, work)| work).collect())
+    }
+
+    /// A helper thread has decided on a measurement, and gives the planner back.
+    pub(super) fn planned(&mut self, decision: BalanceDecision, planner: BalancePlanner) {
+        self.balancer.planner = Some(planner);
+        match decision {
+            BalanceDecision::Stay => {}
+            BalanceDecision::Move(moves) => self.handover.request(moves, MoveOrigin::Balancer),
+            BalanceDecision::BackOff { setback, measurements } => {
+                let why = match setback {
+                    Setback::MoveFailed => "a move was given up",
+                    Setback::NoGain => "the last moves have not helped",
+                };
+                let wait_s = i64::from(measurements) * MEASUREMENT_MS / 1000;
+                tracing::info!(wait_s, why, "the balancing of the shards pauses");
+            }
         }
     }
 }

@@ -48,7 +48,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct ShardHandover {
     /// On shard 0: the partitions that are still to move.
-    wanted: BTreeMap<TopicPartition, ShardId>,
+    wanted: BTreeMap<TopicPartition, (ShardId, MoveOrigin)>,
+    /// On shard 0: who has asked for the last move.
+    origin: Option<MoveOrigin>,
     /// On shard 0: the steady clock's milliseconds when the last partition has moved.
     pub moved_ms: Option<i64>,
     /// The last move for which this shard has paused, and when.
@@ -56,6 +58,13 @@ pub struct ShardHandover {
     /// On the old owner: the log, until it is released or kept.
     leaving: Option<LogKey>,
     barrier: PauseBarrier,
+}
+
+/// Who has asked for a move.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum MoveOrigin {
+    Operator,
+    Balancer,
 }
 
 /// On the old owner: the shards that have paused. Their messages can arrive before that of shard 0.
@@ -83,7 +92,7 @@ impl PauseBarrier {
     }
 }
 
-/// How an attempt to release the log has ended. The texts are for the log.
+/// How an attempt to release the log has ended. The texts are for the broker's log output.
 enum Release {
     /// The log is on its way to the new owner.
     Done,
@@ -95,8 +104,8 @@ enum Release {
 
 impl ShardHandover {
     /// Asks for the moves of these partitions to these shards. Only shard 0 may call this.
-    pub fn request(&mut self, moves: Vec<(TopicPartition, ShardId)>) {
-        self.wanted.extend(moves);
+    pub fn request(&mut self, moves: Vec<(TopicPartition, ShardId)>, origin: MoveOrigin) {
+        self.wanted.extend(moves.into_iter().map(|(partition, to)| (partition, (to, origin))));
     }
 
     /// Whether a partition is moving, or is still to move.
@@ -171,8 +180,9 @@ impl Components {
     /// Once a turn: shard 0 begins the next handover, and an old owner releases its log if it can.
     pub fn continue_handover(&mut self, cx: &mut Context<'_>) {
         if cx.metadata.moving.is_none()
-            && let Some((partition, to)) = self.handover.wanted.pop_first()
+            && let Some((partition, (to, origin))) = self.handover.wanted.pop_first()
         {
+            self.handover.origin = Some(origin);
             self.begin_handover(cx, partition, to);
         }
         let Some(log_key) = self.handover.leaving else { return };
@@ -218,7 +228,7 @@ impl Components {
         message: HandoverMessage,
     ) {
         match message {
-            HandoverMessage::Wanted(moves) => self.handover.request(moves),
+            HandoverMessage::Wanted(moves) => self.handover.request(moves, MoveOrigin::Operator),
             HandoverMessage::Pause(attempt) => self.pause(cx, attempt),
             HandoverMessage::Paused { number, image } => self.handover.barrier.add(number, image),
             HandoverMessage::Released(log) => {
@@ -302,6 +312,11 @@ impl Components {
             let partition = name_of(cx, partition);
             let pause_ms = (cx.reactor.now() - paused_at).as_millis() as u64;
             tracing::info!(partition, %from, %to, pause_ms, "moved a partition to another shard");
+        } else if self.handover.origin == Some(MoveOrigin::Balancer) {
+            // The plan's other moves would probably meet the same obstacle, and each of them would
+            // hold its partition's producers until then.
+            self.handover.wanted.retain(|_, (_, origin)| *origin == MoveOrigin::Operator);
+            self.balancer.move_failed();
         }
         cx.shared.balance().is_moving = false;
         self.broadcast(cx, || HandoverMessage::Resume(owner));

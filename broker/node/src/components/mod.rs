@@ -566,10 +566,7 @@ impl Components {
                 self.forwarding_ended(cx, key, &wrapped, Err(failure));
             }
             JobCompletion::HeapTrimmed => {}
-            JobCompletion::BalancePlanned(moves, planner) => {
-                self.balancer.planner = Some(planner);
-                self.handover.request(moves);
-            }
+            JobCompletion::BalancePlanned(decision, planner) => self.planned(decision, planner),
             JobCompletion::PlacementSaved(result) => self.balancer.placement_saved(result),
             JobCompletion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
             JobCompletion::DeadLetters(key, batch, offsets) => {

@@ -24,9 +24,9 @@ use ringlog_config::InvalidValue;
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_coordinators::txn;
 use ringlog_dirs::scheduler::IoTicket;
-use ringlog_ids::{DirIndex, ShardId};
+use ringlog_ids::DirIndex;
 use ringlog_metadata::access::AclSubject;
-use ringlog_metadata::placement::balance::BalancePlanner;
+use ringlog_metadata::placement::balance::{BalanceDecision, BalancePlanner};
 use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_metrics::ShardQuery;
 use ringlog_partition::datadir::PartitionEnd;
@@ -357,8 +357,8 @@ pub struct CheckedBatch {
 
 /// The result of a job on a helper thread.
 pub enum JobCompletion {
-    /// These partitions should move to these shards.
-    BalancePlanned(Vec<(TopicPartition, ShardId)>, BalancePlanner),
+    /// The planner has decided on a measurement of the shards, and comes back.
+    BalancePlanned(BalanceDecision, BalancePlanner),
     /// The file with the partitions' shards was written, or not.
     PlacementSaved(io::Result<()>),
     /// The allocator has returned its free pages to the system.
