@@ -72,7 +72,9 @@ fn small_batches_go_through_the_journal_and_large_ones_past_it() {
     let (direct, journaled) = written(&broker);
     assert!(direct > 20e6, "the large ones go past the journal: {direct}");
     assert!(journaled > 100e3, "small ones go through it: {journaled}");
-    assert!(journaled < 10e6, "and no large ones: {journaled}");
+    // A large record takes several writes. If they end in different turns, the journal takes the
+    // rest once that is small enough: at most 512 KiB of each of the 40, which have 36 MB together.
+    assert!(journaled < 23e6, "and no large one as a whole: {journaled}");
     check(&mut client, &topic, 130);
 }
 
