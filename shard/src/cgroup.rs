@@ -46,6 +46,8 @@ pub struct CgroupLimits {
     pub cpu: Option<CpuLimit>,
     /// Why there may be further limits.
     pub problems: Vec<String>,
+    /// Whether the kernel has told these limits, so that another reading can show their changes.
+    pub is_from_kernel: bool,
 }
 
 impl fmt::Display for CgroupLimits {
@@ -64,7 +66,7 @@ impl fmt::Display for CgroupLimits {
 impl CgroupLimits {
     /// Reads the limits of this process.
     pub fn of_process() -> CgroupLimits {
-        CgroupLimits::below(Path::new("/"))
+        CgroupLimits { is_from_kernel: true, ..CgroupLimits::below(Path::new("/")) }
     }
 
     fn below(root: &Path) -> CgroupLimits {
@@ -76,7 +78,7 @@ impl CgroupLimits {
         let cpu = reader.groups("cpu").into_iter().filter_map(|group| reader.cpu(group));
         let cpu = cpu.min_by(|a, b| a.cpus().total_cmp(&b.cpus()));
         reader.problems.dedup();
-        CgroupLimits { memory_bytes, cpu, problems: reader.problems }
+        CgroupLimits { memory_bytes, cpu, problems: reader.problems, is_from_kernel: false }
     }
 }
 

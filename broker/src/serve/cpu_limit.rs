@@ -54,6 +54,10 @@ pub(super) fn watch(
     clocks: Clocks,
     status: &Arc<SharedStatus>,
 ) -> anyhow::Result<()> {
+    // A node that was given other limits than those of its process would take them for a change.
+    if !config.limits.is_from_kernel {
+        return Ok(());
+    }
     let watcher = LimitWatcher {
         footprint: Footprint {
             memory_bytes: config.memory_per_shard * config.shards as u64,
