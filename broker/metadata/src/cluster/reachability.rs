@@ -16,6 +16,9 @@ use crate::{BrokerImage, MetadataImage};
 /// For how many milliseconds the connections to a broker must fail before the operator hears of it.
 /// This is longer than the controller takes to fence a broker that has died.
 const REPORTED_AFTER_MS: i64 = 10_000;
+/// The same for a broker that has answered before. Its address is right, so a short silence more
+/// likely means that a catch-up fills a narrow link than that a firewall has closed.
+const KNOWN_REPORTED_AFTER_MS: i64 = 60_000;
 
 /// A running broker to which this broker cannot connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +34,7 @@ pub struct UnreachableBroker {
 #[derive(Debug)]
 enum Contact {
     Answered,
-    Failing { since_ms: i64, why: String },
+    Failing { reported_from_ms: i64, why: String },
 }
 
 /// The outcome of this broker's last connection to each other broker.
@@ -55,11 +58,13 @@ impl Reachability {
 
     /// A connection to a broker has failed.
     pub fn failed(&mut self, now_ms: i64, broker: i32, epoch: i64, why: String) {
-        let since_ms = match self.contacts.get(&broker) {
-            Some((known, Contact::Failing { since_ms, .. })) if *known == epoch => *since_ms,
-            _ => now_ms,
+        let reported_from_ms = match self.contacts.get(&broker).filter(|(known, _)| *known == epoch)
+        {
+            Some((_, Contact::Failing { reported_from_ms, .. })) => *reported_from_ms,
+            Some((_, Contact::Answered)) => now_ms + KNOWN_REPORTED_AFTER_MS,
+            None => now_ms + REPORTED_AFTER_MS,
         };
-        self.contacts.insert(broker, (epoch, Contact::Failing { since_ms, why }));
+        self.contacts.insert(broker, (epoch, Contact::Failing { reported_from_ms, why }));
     }
 
     /// Forgets the answers so far, because all brokers are asked again.
@@ -123,8 +128,8 @@ impl Reachability {
     ) -> Vec<UnreachableBroker> {
         let mut unreachable = Vec::new();
         for (peer, contact) in self.peers(image) {
-            if let Some(Contact::Failing { since_ms, why }) = contact
-                && now_ms - since_ms >= REPORTED_AFTER_MS
+            if let Some(Contact::Failing { reported_from_ms, why }) = contact
+                && now_ms >= *reported_from_ms
             {
                 let address = peer.endpoint(listener);
                 let address = address.map(|end| Address { host: end.host.clone(), port: end.port });

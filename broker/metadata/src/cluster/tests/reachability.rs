@@ -42,6 +42,17 @@ fn the_controller_hears_at_once_and_the_operator_after_a_while() {
 }
 
 #[test]
+fn a_broker_that_has_answered_may_be_silent_for_longer() {
+    let image = cluster(7, false);
+    let mut reachability = Reachability::new(NODE);
+    reachability.answered(PEER, 7);
+    reachability.failed(1000, PEER, 7, "it does not answer".into());
+    assert_eq!(unreached(&reachability, &image), [(PEER, true)]);
+    assert_eq!(reachability.unreachable(60_999, &image, "BROKERS"), []);
+    assert_eq!(reachability.unreachable(61_000, &image, "BROKERS").len(), 1);
+}
+
+#[test]
 fn a_finding_ends_with_its_broker_epoch() {
     let mut reachability = Reachability::new(NODE);
     reachability.answered(PEER, 7);
