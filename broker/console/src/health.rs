@@ -5,7 +5,9 @@
 //! for probes that restart the broker: it must not fail for a problem elsewhere in the cluster.
 //!
 //! To add a problem, put its facts into [`ShardSnapshot`] or [`ProcessStatus`], write a [`Check`],
-//! and list that in [`HEALTH_CHECKS`].
+//! and list that in [`HEALTH_CHECKS`]. Its text must have [no path](crate::paths).
+
+mod saturation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -13,7 +15,6 @@ use std::time::Duration;
 
 use ringlog_metadata::cluster::availability::{PartitionList, ReplicaShortage};
 use ringlog_metadata::cluster::write_health::WriteHealth;
-use ringlog_metadata::placement::balance::SATURATED_PERCENT;
 use ringlog_metrics::ShardSnapshot;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_metrics::outcomes::{FailingRequests, FailureSymptom, LATE};
@@ -23,8 +24,9 @@ use ringlog_metrics::snapshot::{LogDirMetrics, shortages};
 use ringlog_metrics::status::{ControllerOutage, HealthFindings, NewAddress, ProcessStatus};
 use ringlog_metrics::waits::{LONG_WAIT, WaitingRequests};
 use ringlog_partition::tier::replica::TierProblem;
-use ringlog_wire::api::describe_log_dirs::{NamedWork, ShardLoad};
 use serde_json::{Value, json};
+
+use self::saturation::saturated_shards;
 
 /// Everything that is known about the broker at one moment.
 #[derive(Clone, Debug, Default)]
@@ -277,36 +279,6 @@ fn silent_shards(broker: &BrokerSnapshot) -> Vec<String> {
         )
     };
     silent.map(problem).collect()
-}
-
-/// Warns of the shards that have no time left, while another one is half idle.
-fn saturated_shards(broker: &BrokerSnapshot) -> Vec<String> {
-    let loads = || broker.snapshots.iter().map(|it| &it.load);
-    let lowest = loads().map(|it| it.busy_percent).min().unwrap_or(0);
-    let warning = |load: &ShardLoad| {
-        let ShardLoad { shard, busy_percent, partitions, connection, .. } = load;
-        let percent = |part: &NamedWork| part.work * 100 / load.work.max(1);
-        let is_alone = |part: &&NamedWork| percent(part) >= 75;
-        let cause = if let Some(NamedWork { name, .. }) = partitions.first().filter(is_alone) {
-            format!("The partition {name} alone fills it. Spread its records over more partitions.")
-        } else if is_alone(&connection) {
-            format!("One connection of {} alone fills it. Use more clients.", connection.name)
-        } else {
-            let named = |it: &NamedWork| format!(", {} has {} %", it.name, percent(it));
-            format!(
-                "Its connections have {} % of its work{}. One core serves each partition and each \
-                 connection. Only partitions can move, unless --shard-balancing is off.",
-                load.connections_work * 100 / load.work.max(1),
-                String::from_iter(partitions.iter().map(named))
-            )
-        };
-        format!(
-            "Shard {shard} is {busy_percent} % busy, while another shard is {lowest} % busy. \
-             {cause}"
-        )
-    };
-    let is_saturated = |it: &&ShardLoad| it.busy_percent >= SATURATED_PERCENT as i32;
-    loads().filter(|it| is_saturated(it) && lowest < 50).map(warning).collect()
 }
 
 fn throttled_cpu(broker: &BrokerSnapshot) -> Vec<String> {
@@ -779,30 +751,6 @@ mod tests {
                 BrokerSnapshot { shards: 1, snapshots: vec![shard(0)], status, was_ready: true };
             assert!(health(&broker).line().contains("The controller has stopped."));
             assert_eq!(ready(&broker).is_good, voters > 1);
-        }
-    }
-
-    #[test]
-    fn a_saturated_shard_is_a_warning_that_names_what_fills_it() {
-        let cases = [
-            (80, 10, "The partition orders-3 alone fills it."),
-            (10, 80, "One connection of User:bob alone fills it."),
-            (40, 30, "Its connections have 60 % of its work, orders-3 has 40 %."),
-        ];
-        for (partition, connection, expected) in cases {
-            let load = ShardLoad {
-                shard: 1,
-                busy_percent: 97,
-                work: 100,
-                connections_work: 100 - partition,
-                partitions: vec![NamedWork { name: "orders-3".into(), work: partition }],
-                connection: NamedWork { name: "User:bob".into(), work: connection },
-                ..ShardLoad::default()
-            };
-            let snapshots = vec![shard(0), ShardSnapshot { load, ..shard(1) }];
-            let health = health(&BrokerSnapshot { shards: 2, snapshots, ..Default::default() });
-            let expected = format!("97 % busy, while another shard is 0 % busy. {expected}");
-            assert!(health.is_good && health.body["warnings"].to_string().contains(&expected));
         }
     }
 

@@ -262,6 +262,15 @@ pub struct ShardTotals {
     pub memory_budget: u64,
 }
 
+/// What the coordinators of a shard have done in its last measurement.
+#[derive(Clone, Debug, Default)]
+pub struct CoordinatorsLoad {
+    /// Their part of [`ShardLoad::work`], in microseconds per second.
+    pub work: i64,
+    /// The group that has committed most of the offsets, if there is such a group.
+    pub busiest_group: Option<String>,
+}
+
 /// The state of one shard at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct ShardSnapshot {
@@ -307,6 +316,8 @@ pub struct ShardSnapshot {
     pub lacks_journal: bool,
     /// What the shard has done in its last measurement.
     pub load: ShardLoad,
+    /// The coordinators' part of that measurement.
+    pub coordinators_load: CoordinatorsLoad,
     /// What the requests of clients wait for.
     pub waits: Vec<crate::waits::WaitingRequests>,
     /// The partitions that lack replicas. Only shard 0 looks for them.

@@ -18,6 +18,7 @@ use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits::ClientIdentity;
 use ringlog_shard::buf::ReceiveChunk;
 use ringlog_wire::Uuid;
+use ringlog_wire::api::produce;
 use ringlog_wire::frame::{FrameError, SIZE_BYTES, frame_size};
 
 use crate::fair::ConnectionShare;
@@ -135,6 +136,8 @@ pub struct ConnectionTraffic {
     pub requests: u64,
     /// Their bytes, with those of their responses.
     pub bytes: u64,
+    /// Those of the bytes that are not records. A Produce request counts as records only.
+    pub field_bytes: u64,
 }
 
 /// The bytes of a connection's output that were held, and that had been sent, at a tick.
@@ -430,6 +433,10 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         self.unanswered_bytes -= started.bytes as usize;
         self.traffic.requests += 1;
         self.traffic.bytes += u64::from(started.bytes) + size as u64;
+        self.traffic.field_bytes += response.as_ref().map_or(0, |sent| sent.bytes.len() as u64);
+        if started.key != produce::API.key {
+            self.traffic.field_bytes += u64::from(started.bytes);
+        }
         *slot = ResponseSlot::Ready { response, bytes, started };
         started
     }

@@ -1,29 +1,32 @@
-//! Decides when partitions move to other shards, so that the shards have about equal work.
-//! [`steps`] finds out which partitions should move.
+//! Decides when partitions move to other shards, so that no shard is full while others have time.
+//! [`time`] estimates what a partition costs on each shard, and [`steps`] chooses the partitions.
 //!
 //! The planner gets a *measurement* of all shards at regular intervals. The first measurement after
 //! a plan's moves says whether they have helped.
 //!
 //! Each move pauses a partition and empties its cache, so two rules bring the moves to an end:
-//! - If a measurement has led to no move, no plan is made until the load changes. So noise cannot
-//!   tip a close decision.
+//! - If a measurement has led to no move, no plan is made until the load changes or a shard is
+//!   saturated. So noise cannot tip a close decision.
 //! - After a plan that has failed or has not helped, the planner waits, and twice as long each
-//!   time. No move can help if all shards share one CPU quota or one full volume.
+//!   time. No move can help if all shards share their cores or one full volume. [`setbacks`] has
+//!   the details.
 
+mod setbacks;
 mod steps;
+mod time;
+
+use std::collections::BTreeSet;
 
 use ringlog_ids::ShardId;
 
-pub use self::steps::{SATURATED_PERCENT, ShardWork};
-use self::steps::{WORTHWHILE_PERCENT, plan_moves};
+use self::setbacks::SetbackHistory;
+use self::steps::{PlannedMove, WORTHWHILE_PERCENT, plan_moves};
+use self::time::TimeEstimates;
+pub use self::time::{HALF_IDLE_PERCENT, SATURATED_PERCENT, ShardWork};
 use crate::TopicPartition;
 
-/// The wait after the first setback, in measurements.
-const WAIT_MIN: u32 = 2;
-/// The longest wait, in measurements. A shard that a move could really relieve waits this long too.
-const WAIT_MAX: u32 = 32;
-/// Moves have helped if the node does this many percent more work, or if its busy shards have this
-/// many percent of their time back. Noise explains less than that.
+/// Moves have helped if their shards do this many percent more work, or if the busy ones among them
+/// have this many percent of their time back. Noise explains less than that.
 const GAIN_PERCENT: u64 = 5;
 /// The clock is less steady than the counts, so a change of the busy time must be this many times
 /// as large as a change of the work before it counts as a new load.
@@ -50,7 +53,7 @@ pub enum BalanceDecision {
 pub enum Setback {
     /// One of its moves was given up.
     MoveFailed,
-    /// The node is no better off after its moves.
+    /// Its shards are no better off after its moves.
     NoGain,
 }
 
@@ -58,9 +61,8 @@ pub enum Setback {
 #[derive(Debug, Default)]
 pub struct BalancePlanner {
     state: PlannerState,
-    /// The length of the last wait, in measurements. It shrinks by one with each measurement that
-    /// needs no move. A plan that helps does not shorten it, because noise can look like a gain.
-    last_wait: u32,
+    estimates: TimeEstimates,
+    setbacks: SetbackHistory,
 }
 
 #[derive(Debug, Default)]
@@ -70,68 +72,95 @@ enum PlannerState {
     Ready,
     /// This measurement had too little to gain, and so has every one that is like it.
     AtRest(Vec<ShardWork>),
-    /// The plan for this measurement is being carried out.
-    Moving(Vec<ShardWork>),
-    /// A move of the last plan was given up.
-    Failed,
+    /// A plan is being carried out.
+    Moving(RunningPlan),
     /// The next plan is made after this many measurements, which is at least 1.
     Waiting(u32),
+}
+
+#[derive(Debug)]
+struct RunningPlan {
+    /// The measurement that has led to the plan.
+    before: Vec<ShardWork>,
+    moves: Vec<PlannedMove>,
+    /// Whether one of its moves was given up.
+    has_failed: bool,
 }
 
 impl BalancePlanner {
     /// Decides on a measurement, which has an entry for each shard. It must have begun after the
     /// last move.
     pub fn plan(&mut self, measured: Vec<ShardWork>) -> BalanceDecision {
+        self.estimates.update(&measured);
+        self.setbacks.age(&measured);
         match &self.state {
-            PlannerState::Failed => return self.back_off(Setback::MoveFailed),
-            PlannerState::Moving(before) if !has_helped(before, &measured) => {
-                return self.back_off(Setback::NoGain);
+            PlannerState::Moving(plan) => {
+                let setback = plan.judge(&measured);
+                if setback == Some(Setback::NoGain) {
+                    for planned in &plan.moves {
+                        self.estimates.refute(&plan.before, planned.from, planned.to);
+                    }
+                }
+                if let Some(setback) = setback {
+                    let measurements = self.setbacks.add(&plan.before, &measured);
+                    self.state = PlannerState::Waiting(measurements);
+                    return BalanceDecision::BackOff { setback, measurements };
+                }
+                self.state = PlannerState::Ready;
             }
-            PlannerState::Waiting(measurements @ 2..) => {
+            PlannerState::Waiting(measurements @ 2..) if self.setbacks.explains(&measured) => {
                 self.state = PlannerState::Waiting(measurements - 1);
                 return BalanceDecision::Stay;
             }
-            PlannerState::AtRest(at_rest) if is_alike(at_rest, &measured) => return self.rest(),
-            // A node that is idle for a moment may come back to the load at which it was at rest.
-            PlannerState::AtRest(_) => {}
-            PlannerState::Ready | PlannerState::Moving(_) | PlannerState::Waiting(_) => {
-                self.state = PlannerState::Ready;
+            PlannerState::Waiting(_) => self.state = PlannerState::Ready,
+            PlannerState::AtRest(at_rest) if is_still_at_rest(at_rest, &measured) => {
+                return BalanceDecision::Stay;
             }
+            // A node that is idle for a moment may come back to the load at which it was at rest.
+            PlannerState::AtRest(_) | PlannerState::Ready => {}
         }
         if !measured.iter().any(ShardWork::is_busy) {
-            return self.rest();
+            return BalanceDecision::Stay;
         }
-        let moves = plan_moves(&measured);
+        let moves = plan_moves(&measured, &self.estimates);
         if moves.is_empty() {
             self.state = PlannerState::AtRest(measured);
-            return self.rest();
+            return BalanceDecision::Stay;
         }
-        self.state = PlannerState::Moving(measured);
-        BalanceDecision::Move(moves)
+        let targets = moves.iter().map(|planned| (planned.partition, planned.to)).collect();
+        self.state =
+            PlannerState::Moving(RunningPlan { before: measured, moves, has_failed: false });
+        BalanceDecision::Move(targets)
     }
 
     /// A move of the last plan was given up. The caller drops the rest of that plan.
     pub fn move_failed(&mut self) {
-        self.state = PlannerState::Failed;
-    }
-
-    fn rest(&mut self) -> BalanceDecision {
-        self.last_wait = self.last_wait.saturating_sub(1);
-        BalanceDecision::Stay
-    }
-
-    fn back_off(&mut self, setback: Setback) -> BalanceDecision {
-        self.last_wait = (2 * self.last_wait).clamp(WAIT_MIN, WAIT_MAX);
-        self.state = PlannerState::Waiting(self.last_wait);
-        BalanceDecision::BackOff { setback, measurements: self.last_wait }
+        if let PlannerState::Moving(plan) = &mut self.state {
+            plan.has_failed = true;
+        }
     }
 }
 
-/// Whether the node is better off after a plan's moves. Clients that were held back now get more
-/// done. If none were held back, the busiest shards have more time left.
-fn has_helped(before: &[ShardWork], after: &[ShardWork]) -> bool {
-    let work_before: u64 = before.iter().map(ShardWork::total).sum();
-    let work_after: u64 = after.iter().map(ShardWork::total).sum();
+impl RunningPlan {
+    /// What was wrong with the plan, according to the first measurement `after` its moves.
+    fn judge(&self, after: &[ShardWork]) -> Option<Setback> {
+        if self.has_failed {
+            return Some(Setback::MoveFailed);
+        }
+        // On a large node, the noise of the other shards would hide what the plan has gained.
+        let ends = self.moves.iter().flat_map(|planned| [planned.from, planned.to]);
+        let shards = BTreeSet::from_iter(ends);
+        let before = Vec::from_iter(shards.iter().map(|shard| &self.before[*shard]));
+        let after = Vec::from_iter(shards.iter().map(|shard| &after[*shard]));
+        if has_helped(&before, &after) { None } else { Some(Setback::NoGain) }
+    }
+}
+
+/// Whether some shards are better off after a plan's moves. Clients that were held back now get
+/// more done. If none were held back, the busiest shards have more time left.
+fn has_helped(before: &[&ShardWork], after: &[&ShardWork]) -> bool {
+    let work_before: u64 = before.iter().map(|shard| shard.total()).sum();
+    let work_after: u64 = after.iter().map(|shard| shard.total()).sum();
     if work_after * 100 >= work_before * (100 + GAIN_PERCENT) {
         return true;
     }
@@ -142,14 +171,18 @@ fn has_helped(before: &[ShardWork], after: &[ShardWork]) -> bool {
 }
 
 /// The sum of the busy times of the `count` busiest shards, in percent of one shard's time.
-fn time_of_busiest(shards: &[ShardWork], count: usize) -> u64 {
+fn time_of_busiest(shards: &[&ShardWork], count: usize) -> u64 {
     let mut times = Vec::from_iter(shards.iter().map(|shard| u64::from(shard.busy_percent)));
     times.sort_unstable();
     times.iter().rev().take(count).sum()
 }
 
-/// Whether two measurements differ by little more than a common factor.
-fn is_alike(old: &[ShardWork], new: &[ShardWork]) -> bool {
+/// Whether a `new` measurement needs no plan, given that an `old` one has needed none.
+fn is_still_at_rest(old: &[ShardWork], new: &[ShardWork]) -> bool {
+    // Even a small partition that begins to work on a saturated shard has to leave it.
+    if new.iter().any(ShardWork::is_saturated) {
+        return false;
+    }
     let mut pairs = load_profile(old).into_iter().zip(load_profile(new));
     pairs.all(|(old, new)| old.abs_diff(new) < WORTHWHILE_PERCENT)
 }

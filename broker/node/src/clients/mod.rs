@@ -72,7 +72,7 @@ pub struct ClientConnections {
 fn take_work(config: &Config, session: &mut ClientSession<Slice>) -> u64 {
     let traffic = std::mem::take(&mut session.traffic);
     let has_tls = config.tls.of(&config.listener(session.listener).name).is_some();
-    work::of_connection(traffic.requests, traffic.bytes, has_tls)
+    work::of_connection(traffic, has_tls)
 }
 
 impl ClientConnections {

@@ -1,4 +1,5 @@
-//! Measures the [work](crate::context::work) of each shard, and moves partitions to even it out.
+//! Measures how busy each shard is and [with what](crate::context::work), and moves partitions from
+//! the busy shards to the others.
 //!
 //! ```text
 //! every shard:  measure_work ──► the shared table of measurements
@@ -16,8 +17,10 @@ use std::sync::Arc;
 
 use ringlog_dirs::blocking::partition_dir;
 use ringlog_ids::{DirIndex, ShardId};
+use ringlog_metadata::names;
 use ringlog_metadata::placement::balance::{BalanceDecision, BalancePlanner, Setback, ShardWork};
 use ringlog_metrics::counters::TrafficCounters;
+use ringlog_metrics::snapshot::CoordinatorsLoad;
 use ringlog_partition::datadir::SHARDS;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
@@ -60,6 +63,19 @@ impl Measurement {
         self.connections.all + self.logs.iter().map(|(_, work)| work).sum::<u64>()
     }
 
+    /// The work of the coordinators' logs, in nanoseconds.
+    fn coordinators(&self, cx: &Context<'_>) -> u64 {
+        let mut sum = 0;
+        for &(log_key, work) in &self.logs {
+            if let Some(replica) = cx.logs.get(log_key)
+                && names::is_internal(&replica.partition.topic.name)
+            {
+                sum += work;
+            }
+        }
+        sum
+    }
+
     /// Turns nanoseconds of work into microseconds per second, or nanoseconds per millisecond.
     fn rate(&self, work: u64) -> u64 {
         work / self.length_ms
@@ -82,6 +98,8 @@ pub struct ShardBalancer {
     busy_samples: u32,
     /// The result of the last measurement, as the operator sees it.
     pub load: ShardLoad,
+    /// The coordinators' part of that measurement.
+    pub coordinators_load: CoordinatorsLoad,
     /// Shard 0 has this if balancing is on, and lends it to a helper thread for each plan.
     planner: Option<BalancePlanner>,
     /// On shard 0: the number of the placement's changes that the file has, or is getting.
@@ -193,6 +211,10 @@ impl Components {
         let measurement = self.balancer.end_measurement(cx, connections);
         cx.counters.balance.work_micros += measurement.total() / 1000;
         self.balancer.publish(cx, &measurement);
+        self.balancer.coordinators_load = CoordinatorsLoad {
+            work: measurement.rate(measurement.coordinators(cx)) as i64,
+            busiest_group: self.coordinators.busiest_group.take(),
+        };
         let work = self.work_for_planner(cx, &measurement);
         cx.shared.balance().measured.insert(cx.metadata.shard, (began_ms, work));
     }
@@ -223,6 +245,9 @@ impl Components {
         self.balancer.save_placement(cx);
         if !self.handover.is_active(cx)
             && let Some(measured) = self.take_measurements(cx)
+            // A CPU limit stops all shards together, so their clocks say nothing about any one of
+            // them, and no move can give them more time.
+            && !cx.shared.status.lock().cpu_limit.is_throttled
             && let Some(mut planner) = self.balancer.planner.take()
         {
             // The search can take long with many shards, and shard 0 has clients to serve.

@@ -8,6 +8,7 @@
 //! coordinator is unloaded meanwhile. `stalls.rs` bounds the wait for replicas.
 
 mod backups;
+mod busiest_group;
 pub mod calls;
 pub mod creations;
 mod loading;
@@ -50,8 +51,8 @@ use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
 
 use self::producer_ids::ProducerIdPool;
-use crate::context::Context;
 use crate::context::turn_budget::TurnTask;
+use crate::context::{Context, work};
 use crate::files::read::CoordinatorIncarnation;
 use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::memory::pool::PoolMemory;
@@ -158,6 +159,8 @@ pub struct Coordinators {
     /// The last refusal to create the topic of each kind of coordinator.
     refused_topics: FxHashMap<CoordinatorKind, creations::RefusedTopic>,
     failing_marker: stalls::FailingMarker,
+    /// Finds the group whose commits fill this shard, if there is one.
+    pub busiest_group: busiest_group::BusiestGroup,
 
     /// Compresses and decompresses the batches of the coordinators' logs.
     codecs: Codecs,
@@ -366,6 +369,7 @@ impl Coordinators {
             return self.respond_to_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
         }
         self.keep_query(cx, ticket, &event);
+        self.busiest_group.count(&event);
         let partition = cx.logs.get(log_key).map(|it| &it.partition);
         let is_under_min_isr = partition.is_some_and(|it| it.is_under_min_isr());
         let is_replicated = partition.is_some_and(|it| !it.followers().is_empty());
@@ -496,6 +500,7 @@ impl Coordinators {
 
     fn carry_out(&mut self, cx: &mut Context<'_>, log_key: LogKey, decision: CoordinatorResult) {
         let CoordinatorResult { records, transactional, commands } = decision;
+        cx.logs.add_work(log_key, work::of_decision(records.len()));
         let end = if records.is_empty() {
             cx.logs.get(log_key).map(|replica| replica.partition.log.end_offset())
         } else {

@@ -404,8 +404,7 @@ fn append(
     let end = partition.position();
     cx.counters.replication.bytes_in += bytes as u64;
     // The connection to the leader belongs to this shard, so its work moves with the partition.
-    cx.logs
-        .add_work(log_key, work::of_append(bytes, 0) + work::of_connection(0, bytes as u64, false));
+    cx.logs.add_work(log_key, work::of_append(bytes, 0) + work::of_transfer(bytes as u64, false));
     if let Some(rate) = throttled_rate(cx, topic_partition) {
         cx.shared.cluster.follower_throttle.record(cx.reactor.steady_ms(), bytes, rate);
     }

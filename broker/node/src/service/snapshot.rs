@@ -100,6 +100,7 @@ pub fn snapshot(
         stuck_letters: components.shares.partitions.stuck_letters(),
         lacks_journal: cx.shared.config.journal_size > 0 && !components.disk.journals.is_sound(),
         load: components.balancer.load.clone(),
+        coordinators_load: components.balancer.coordinators_load.clone(),
         waits: super::waits::list(cx, clients, components),
         lag_warning: components.replication.growing_lag.warning.clone(),
         unavailable,

@@ -1,119 +1,133 @@
-//! Finds the partitions that should move, so that the shards have about equal work.
+//! Finds the partitions that should move, so that the shards are about equally busy.
 //!
 //! A *plan* is made of steps, each of which moves one partition or swaps two. The steps are tried
-//! on a copy of the measurement. They go on for as long as one gains anything, but the plan is
-//! carried out only if all of them together gain a lot.
+//! on a draft, in which each shard has its [estimated time](super::time). They go on for as long as
+//! one gains anything, but the plan is carried out only if all of them together gain a lot.
 
 use std::cmp::Reverse;
 
 use ringlog_ids::ShardId;
 
+use super::time::{BUSY_PERCENT, ShardWork, TIME_PER_PERCENT, TimeEstimates};
 use crate::TopicPartition;
 
-/// A shard counts as busy from this share of its time on, in percent.
-pub(super) const BUSY_PERCENT: u32 = 75;
-/// From this share on, a shard gets no new partitions, and `/health` may warn of it.
-pub const SATURATED_PERCENT: u32 = 90;
-/// A plan must lower the work of one of the busier shards by this many percent.
+/// A plan is worth its moves if it takes this many percent off the time of a busy shard.
 pub(super) const WORTHWHILE_PERCENT: u64 = 10;
-/// A shard gives nothing away if it has at most this many percent more work than the mean.
+/// A shard gives nothing away if its time is at most this many percent above the mean.
 const TOLERANCE_PERCENT: u64 = 3;
-/// A step must take at least 1/500 of a shard's work away, so quiet partitions stay.
+/// A step must take at least 1/500 off a shard's time, so quiet partitions stay.
 const STEP_DIVISOR: u64 = 500;
 /// Swaps are looked for among this many of each shard's busiest partitions. The search takes the
 /// square of this for each pair of shards.
 const SWAPPED_MAX: usize = 16;
+/// The estimated time from which a shard is busy.
+const BUSY_TIME: u64 = BUSY_PERCENT as u64 * TIME_PER_PERCENT;
 
-/// What one shard has done in the last measurement. Work has any unit that is the same for all.
-#[derive(Clone, Debug, Default)]
-pub struct ShardWork {
-    /// The share of its time in which the shard has had work, from 0 to 100.
-    pub busy_percent: u32,
-    /// The work that cannot move, such as that of its connections.
-    pub fixed: u64,
-    /// The partitions that can move, each with its work, busiest first.
-    pub partitions: Vec<(TopicPartition, u64)>,
+/// A partition that should change its shard.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct PlannedMove {
+    pub partition: TopicPartition,
+    pub from: ShardId,
+    pub to: ShardId,
 }
 
-impl ShardWork {
-    /// All work of the shard.
-    pub fn total(&self) -> u64 {
-        self.fixed + self.partitions.iter().map(|(_, work)| work).sum::<u64>()
-    }
-
-    pub(super) fn is_busy(&self) -> bool {
-        self.busy_percent >= BUSY_PERCENT
-    }
-
-    /// Adds a partition, and keeps the order.
-    pub(super) fn insert(&mut self, (partition, work): (TopicPartition, u64)) {
-        let position = self.partitions.partition_point(|(_, other)| *other > work);
-        self.partitions.insert(position, (partition, work));
-    }
-}
-
-/// The partitions that should move, each with its new shard. There are none if the gain is small.
-pub(super) fn plan_moves(measured: &[ShardWork]) -> Vec<(TopicPartition, ShardId)> {
-    let totals = Vec::from_iter(measured.iter().map(ShardWork::total));
-    let before = descending(&totals);
-    let mut draft = DraftPlan { shards: measured.to_vec(), totals };
+/// The partitions that should move. There are none if the gain is small.
+pub(super) fn plan_moves(measured: &[ShardWork], estimates: &TimeEstimates) -> Vec<PlannedMove> {
+    let mut draft = DraftPlan::new(measured, estimates);
+    let times_before = draft.times_in_descending_order();
     while draft.improve() {}
-    if !is_worthwhile(&before, &descending(&draft.totals)) {
-        return Vec::new();
+    let moves = draft.moves();
+
+    // A small partition hardly relieves a saturated shard, but its own clients gain a lot if it
+    // finds a shard with room.
+    let is_rescue = moves.iter().any(|planned| measured[planned.from].is_saturated())
+        && moves.iter().all(|planned| draft.shards[planned.to].time < BUSY_TIME);
+    if is_rescue || relieves_shard(&times_before, &draft.times_in_descending_order()) {
+        moves
+    } else {
+        Vec::new()
     }
-    // A partition can be in several steps, but it moves only once, to the shard where it ends up.
-    let mut moves = Vec::new();
-    for (to, shard) in ShardId::enumerate(&draft.shards) {
-        for entry @ (partition, _) in &shard.partitions {
-            if !measured[to].partitions.contains(entry) {
-                moves.push((*partition, to));
-            }
-        }
-    }
-    moves
 }
 
-/// Whether a plan gains enough. Both lists have the work of all shards, busiest first.
-fn is_worthwhile(before: &[u64], after: &[u64]) -> bool {
+/// Whether a plan relieves a busy shard enough. Both lists have all shards, busiest first.
+fn relieves_shard(before: &[u64], after: &[u64]) -> bool {
     // The busiest shard may have one partition that fills it, and the second one may still gain.
-    // Nobody waits for a shard that has at most half the work of the busiest one.
-    let mut ranks = before.iter().zip(after).filter(|(old, _)| **old > before[0] / 2);
-    ranks.any(|(old, new)| new * 100 <= old * (100 - WORTHWHILE_PERCENT))
-}
-
-fn descending(totals: &[u64]) -> Vec<u64> {
-    let mut sorted = totals.to_vec();
-    sorted.sort_by_key(|total| Reverse(*total));
-    sorted
+    let mut busy_ranks = before.iter().zip(after).filter(|(old, _)| **old >= BUSY_TIME);
+    busy_ranks.any(|(old, new)| new * 100 <= old * (100 - WORTHWHILE_PERCENT))
 }
 
 /// The shards as they would be after the steps so far.
-struct DraftPlan {
-    shards: Vec<ShardWork>,
-    /// The [total](ShardWork::total) of each shard, which the search asks for very often.
-    totals: Vec<u64>,
+struct DraftPlan<'a> {
+    shards: Vec<DraftShard>,
+    estimates: &'a TimeEstimates,
+}
+
+struct DraftShard {
+    /// The time of its fixed work and of its partitions.
+    time: u64,
+    /// The partition with the most work comes first.
+    partitions: Vec<DraftPartition>,
+}
+
+#[derive(Clone, Copy)]
+struct DraftPartition {
+    name: TopicPartition,
+    work: u64,
+    /// The shard on which the partition is now, and was measured.
+    home: ShardId,
 }
 
 /// The shard `from` gives one of its partitions to the shard `to`, and may take one in return. The
-/// partitions are positions in [`ShardWork::partitions`].
+/// partitions are positions in [`DraftShard::partitions`].
 #[derive(Clone, Copy)]
 struct Step {
-    from: usize,
-    to: usize,
+    from: ShardId,
+    to: ShardId,
     given: usize,
     taken: Option<usize>,
 }
 
-impl DraftPlan {
-    /// Takes one step from each shard that has too much work. Returns whether there was any.
+impl<'a> DraftPlan<'a> {
+    fn new(measured: &[ShardWork], estimates: &'a TimeEstimates) -> DraftPlan<'a> {
+        let mut shards = Vec::new();
+        for (home, shard) in ShardId::enumerate(measured) {
+            let mut time = estimates.time(shard.total() - shard.movable(), home, home);
+            let mut partitions = Vec::new();
+            for &(name, work) in &shard.partitions {
+                time += estimates.time(work, home, home);
+                partitions.push(DraftPartition { name, work, home });
+            }
+            shards.push(DraftShard { time, partitions });
+        }
+        DraftPlan { shards, estimates }
+    }
+
+    fn times_in_descending_order(&self) -> Vec<u64> {
+        let mut times = Vec::from_iter(self.shards.iter().map(|shard| shard.time));
+        times.sort_by_key(|time| Reverse(*time));
+        times
+    }
+
+    /// A partition can be in several steps, but it moves only once, to the shard where it ends up.
+    fn moves(&self) -> Vec<PlannedMove> {
+        let mut moves = Vec::new();
+        for (to, shard) in ShardId::enumerate(&self.shards) {
+            for partition in shard.partitions.iter().filter(|partition| partition.home != to) {
+                moves.push(PlannedMove { partition: partition.name, from: partition.home, to });
+            }
+        }
+        moves
+    }
+
+    /// Takes one step from each shard that has too much to do. Returns whether there was any.
     fn improve(&mut self) -> bool {
-        let acceptable = self.acceptable_work();
-        let mut sources = Vec::from_iter(0..self.shards.len());
-        sources.sort_by_key(|from| Reverse(self.totals[*from]));
+        let acceptable = self.acceptable_time();
+        let mut sources = Vec::from_iter(ShardId::all(self.shards.len()));
+        sources.sort_by_key(|from| Reverse(self.shards[*from].time));
         let mut has_changed = false;
         for from in sources {
             // A swap takes two handovers, so it is chosen only if no single move helps.
-            if self.totals[from] > acceptable
+            if self.shards[from].time > acceptable
                 && let Some(step) = self.best_move(from).or_else(|| self.best_swap(from))
             {
                 self.apply(step);
@@ -123,28 +137,31 @@ impl DraftPlan {
         has_changed
     }
 
-    /// The work up to which a shard gives nothing away: a little more than the mean, or half of
+    /// The time up to which a shard gives nothing away: a little more than the mean, or half of
     /// what the busiest shard has.
-    fn acceptable_work(&self) -> u64 {
-        let mean = self.totals.iter().sum::<u64>() / self.totals.len() as u64;
-        let most = self.totals.iter().copied().fold(0, u64::max);
-        (mean + mean * TOLERANCE_PERCENT / 100).max(most / 2)
+    fn acceptable_time(&self) -> u64 {
+        let times = self.times_in_descending_order();
+        let mean = times.iter().sum::<u64>() / times.len() as u64;
+        (mean + mean * TOLERANCE_PERCENT / 100).max(times[0] / 2)
     }
 
-    /// The shards that may take work from the shard `from`. A shard may be busy for reasons that
-    /// its work does not show, such as a neighbour on its core.
-    fn targets(&self, from: usize) -> impl Iterator<Item = usize> {
-        let busy_percent_max = self.shards[from].busy_percent.max(BUSY_PERCENT);
-        (0..self.shards.len()).filter(move |to| self.shards[*to].busy_percent <= busy_percent_max)
+    /// The shards that have less to do than the shard `from`.
+    fn targets(&self, from: ShardId) -> impl Iterator<Item = ShardId> {
+        let time = self.shards[from].time;
+        ShardId::all(self.shards.len()).filter(move |to| self.shards[*to].time < time)
     }
 
-    fn best_move(&self, from: usize) -> Option<Step> {
-        let to = self.targets(from).min_by_key(|to| self.totals[*to])?;
-        let positions = 0..self.shards[from].partitions.len();
-        self.best_of(positions.map(|given| Step { from, to, given, taken: None }))
+    fn best_move(&self, from: ShardId) -> Option<Step> {
+        let mut moves = Vec::new();
+        for to in self.targets(from) {
+            for given in 0..self.shards[from].partitions.len() {
+                moves.push(Step { from, to, given, taken: None });
+            }
+        }
+        self.best_of(moves)
     }
 
-    fn best_swap(&self, from: usize) -> Option<Step> {
+    fn best_swap(&self, from: ShardId) -> Option<Step> {
         let mut swaps = Vec::new();
         for to in self.targets(from) {
             for taken in 0..self.shards[to].partitions.len().min(SWAPPED_MAX) {
@@ -153,25 +170,43 @@ impl DraftPlan {
                 }
             }
         }
-        self.best_of(swaps.into_iter())
+        self.best_of(swaps)
     }
 
-    /// Of the steps that help, the one that leaves the least work to the busier of its two shards.
-    fn best_of(&self, steps: impl Iterator<Item = Step>) -> Option<Step> {
-        let best = steps.min_by_key(|step| self.peak_after(*step))?;
-        let total = self.totals[best.from];
-        (self.peak_after(best) < total - total / STEP_DIVISOR).then_some(best)
+    /// Of the steps that help, the one after which the busier of its two shards has the least to
+    /// do. Among equals, the other shard decides.
+    fn best_of(&self, steps: Vec<Step>) -> Option<Step> {
+        let best = steps.into_iter().min_by_key(|step| self.peak_and_low_after(*step))?;
+        let (peak, _) = self.peak_and_low_after(best);
+        let time = self.shards[best.from].time;
+        (peak < time - time / STEP_DIVISOR).then_some(best)
     }
 
-    /// The work that the busier of a step's two shards would have after it.
-    fn peak_after(&self, Step { from, to, given, taken }: Step) -> u64 {
-        let given_work = self.shards[from].partitions[given].1;
-        let taken_work = taken.map_or(0, |position| self.shards[to].partitions[position].1);
-        let moved = given_work.saturating_sub(taken_work);
-        (self.totals[from] - moved).max(self.totals[to] + moved)
+    fn peak_and_low_after(&self, step: Step) -> (u64, u64) {
+        let (giver, taker) = self.times_after(step);
+        (giver.max(taker), giver.min(taker))
     }
 
-    fn apply(&mut self, Step { from, to, given, taken }: Step) {
+    /// The times that a step would leave to the shards `from` and `to`.
+    fn times_after(&self, Step { from, to, given, taken }: Step) -> (u64, u64) {
+        let given = self.shards[from].partitions[given];
+        let mut giver = self.shards[from].time - self.time_on(from, given);
+        let mut taker = self.shards[to].time + self.time_on(to, given);
+        if let Some(position) = taken {
+            let taken = self.shards[to].partitions[position];
+            giver += self.time_on(from, taken);
+            taker -= self.time_on(to, taken);
+        }
+        (giver, taker)
+    }
+
+    fn time_on(&self, shard: ShardId, partition: DraftPartition) -> u64 {
+        self.estimates.time(partition.work, partition.home, shard)
+    }
+
+    fn apply(&mut self, step: Step) {
+        let Step { from, to, given, taken } = step;
+        (self.shards[from].time, self.shards[to].time) = self.times_after(step);
         // Both partitions leave before either arrives, because an arrival shifts the positions.
         let given = self.shards[from].partitions.remove(given);
         if let Some(position) = taken {
@@ -179,7 +214,13 @@ impl DraftPlan {
             self.shards[from].insert(taken);
         }
         self.shards[to].insert(given);
-        self.totals[from] = self.shards[from].total();
-        self.totals[to] = self.shards[to].total();
+    }
+}
+
+impl DraftShard {
+    /// Adds a partition, and keeps the order.
+    fn insert(&mut self, partition: DraftPartition) {
+        let position = self.partitions.partition_point(|other| other.work > partition.work);
+        self.partitions.insert(position, partition);
     }
 }
