@@ -12,8 +12,8 @@
 //! ```
 //!
 //! The log stays open, and takes its leader's state and its unacknowledged writes along. So a
-//! handover waits for no follower and for no flush. Reads go on until the log is released. A read
-//! that misses it then is repeated.
+//! handover waits for no follower, for no flush and for no request to the bucket. Reads go on until
+//! the log is released. A read that misses it then is repeated.
 //!
 //! Invariants:
 //! - Both owners have the same metadata, and no shard applies a delta or begins to stop while it
@@ -239,6 +239,7 @@ impl Components {
                 refusals.transfer(replica.topic_partition, &mut self.produces.order);
                 let log_key = LogManager::take_over(cx, replica, fences);
                 self.flushes.adopt(cx, log_key);
+                self.tier.replicas.adopt(cx, log_key);
                 cx.counters.balance.moves += 1;
                 post(cx, ShardId::FIRST, HandoverMessage::Ended);
             }
@@ -332,6 +333,7 @@ impl Components {
         self.produces.resume_held(cx, owner);
         self.partition_calls.resume_held(cx, owner);
         self.offsets.resume_postponed(cx);
+        self.tier.replicas.resume_held(cx);
         self.fetches.logs_changed(cx);
     }
 }

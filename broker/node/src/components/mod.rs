@@ -411,6 +411,7 @@ impl Components {
             }
             BusMessage::Handover(message) => fetches.hand_over(cx, from, *message),
             BusMessage::ShardMove(message) => self.handover_message(cx, from, message),
+            BusMessage::TierJobEnded(log, job) => self.tier.replicas.deliver(cx, log, *job),
             BusMessage::MarkerWritten { request, entry, error } => {
                 partition_calls.marker_written(cx, coordinators, request, entry, error)
             }
@@ -591,7 +592,7 @@ impl Components {
             JobCompletion::Bucket(job) => self.tier.upkeep.job_done(cx, job),
             JobCompletion::Backup(job) => self.tier.backups.job_done(cx, &self.coordinators, job),
             JobCompletion::Cleaner(job) => self.cleaner.job_done(cx, job),
-            JobCompletion::Tier(log_key, job) => self.tier.replicas.job_done(cx, log_key, job),
+            JobCompletion::Tier(log, job) => self.tier.replicas.job_done(cx, log, job),
             JobCompletion::Download(download, result) => downloads::answered(cx, download, result),
             JobCompletion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
             JobCompletion::LogOpened(dir, topic_partition, it) => {

@@ -7,6 +7,7 @@ use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_partition::refused::ProducerOrder;
 use ringlog_partition::replica::Partition;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
 use ringlog_storage::FileId;
 use ringlog_storage::journal::JournalFences;
@@ -23,6 +24,15 @@ pub struct ShardMove {
     pub to: ShardId,
 }
 
+/// Tells an open log apart from all others of this process, on whichever shard it is. A log that is
+/// opened again gets another identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogIdentity {
+    pub partition: TopicPartition,
+    /// A shard that has had the log, and the log's key there. Keys are not used twice.
+    pub origin: (ShardId, LogKey),
+}
+
 /// What a shard knows about a log, and what must still be known after a move to another shard.
 #[derive(Debug, Default)]
 pub struct PortableState {
@@ -32,6 +42,8 @@ pub struct PortableState {
     pub flush_due_ms: Option<i64>,
     /// When the log was last read from the disk.
     pub read_at: Option<Instant>,
+    /// The address for the answers of the bucket, from the log's first request on.
+    pub identity: Option<LogIdentity>,
 }
 
 /// All of a local replica that goes to another shard.

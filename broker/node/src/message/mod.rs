@@ -60,7 +60,7 @@ use crate::files::handles::FileJob;
 use crate::files::read::{BlockingRead, ColdRead, FetchEntry};
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
-use crate::message::handover::HandoverMessage;
+use crate::message::handover::{HandoverMessage, LogIdentity};
 use crate::message::share::ShareMessage;
 
 /// A shard's reactor with our messages.
@@ -300,6 +300,8 @@ pub enum BusMessage {
     Handover(Box<FetchSessionHandover>),
     /// A partition moves between shards.
     ShardMove(HandoverMessage),
+    /// A job has ended that a tiered replica had begun before it moved to this shard.
+    TierJobEnded(LogIdentity, Box<TierJob>),
     /// A partition that has moved here has acknowledged a marker of the request with this key.
     MarkerWritten { request: PartitionCallKey, entry: u32, error: ErrorCode },
     /// Something that concerns a share partition.
@@ -399,8 +401,8 @@ pub enum JobCompletion {
     Bucket(BucketJob),
     /// A job of a repair, with the check as the job has left it.
     Repair(SegmentCheck, RepairJob),
-    /// A job of the tiered replica with this key.
-    Tier(LogKey, TierJob),
+    /// A job of a tiered replica, which may have moved to another shard since.
+    Tier(LogIdentity, TierJob),
     /// The bucket's answer to a download, or `None` if it has no such object.
     Download(Box<RemoteDownload>, Option<Downloaded>),
     /// An attempt to open a partition's log.

@@ -1,6 +1,9 @@
 //! Runs the [`TieringState`] of each tiered replica of a shard: it sends their requests to the
 //! bucket, and reads the parts of their uploads in the background.
 //!
+//! A replica can move to another shard while its jobs run. Each job ends on the shard that has begun
+//! it, and counts against that shard's limits. Its result then follows the replica.
+//!
 //! Invariant: the requests in flight and the parts in memory are bounded, however many partitions
 //! the shard has. No client's write waits for any of them.
 
@@ -8,6 +11,7 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use ringlog_config::random_uuid;
+use ringlog_metadata::TopicPartition;
 use ringlog_metrics::limiter::CommonProblem;
 use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
@@ -17,6 +21,7 @@ use ringlog_partition::tier::replica::{
     TieringState,
 };
 use ringlog_partition::tier::settings::TierSettings;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::{UploadError, UploadPiece};
 use rustc_hash::FxHashMap;
 
@@ -26,7 +31,8 @@ use crate::context::turn_budget::TurnTask;
 use crate::logs::gaps::must_fill;
 use crate::memory::pool::PoolMemory;
 use crate::message::event::ShardEvent;
-use crate::message::{JobCompletion, TierJob};
+use crate::message::handover::LogIdentity;
+use crate::message::{BusMessage, JobCompletion, TierJob};
 
 /// No replica begins a task while the shard's replicas have this many requests in flight.
 const REQUESTS_MAX: usize = 32;
@@ -45,7 +51,7 @@ const REMINDER_MS: i64 = 60_000;
 #[derive(Default)]
 struct RequestQueue {
     in_flight: usize,
-    waiting: VecDeque<(LogKey, TierRequestTicket, BucketRequest)>,
+    waiting: VecDeque<(LogIdentity, TierRequestTicket, BucketRequest)>,
 }
 
 /// The tiered replicas of one shard.
@@ -70,6 +76,8 @@ pub struct TieredReplicas {
     parts: usize,
     /// When the log last said that replicas are stalled, if they still are.
     warned_ms: Option<i64>,
+    /// The results for the partition that is changing its shard, until its owner is certain.
+    held: Vec<(LogIdentity, TierJob)>,
 }
 
 /// The replicas whose work with the bucket keeps failing, each with the cause and its directory.
@@ -93,6 +101,14 @@ pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
 
 fn tier_in<'a>(cx: &'a mut Context<'_>, log_key: LogKey) -> Option<&'a mut TieringState> {
     cx.logs.live_mut(log_key)?.partition.tier.as_deref_mut()
+}
+
+/// The address for the results of a replica's jobs. The replica must be in the table.
+fn identity_of(cx: &mut Context<'_>, log_key: LogKey) -> LogIdentity {
+    let replica = cx.logs.get_mut(log_key).expect("only an open log begins jobs");
+    let origin = (cx.metadata.shard, log_key);
+    let new = LogIdentity { partition: replica.topic_partition, origin };
+    *replica.portable.identity.get_or_insert(new)
 }
 
 /// Returns `None` until the broker knows that the bucket belongs to its cluster.
@@ -221,8 +237,9 @@ impl TieredReplicas {
             cx.emit(ShardEvent::Advanced(log_key, advanced));
             cx.logs.touch(log_key);
         }
+        let log = identity_of(cx, log_key);
         for (ticket, request) in requests {
-            self.send(cx, log_key, ticket, request, 0);
+            self.send(cx, log, ticket, request, 0);
         }
         let Some(tier) = tier_in(cx, log_key) else { return };
         if tier.is_uploading() && !was_uploading && !self.uploading.contains(&log_key) {
@@ -245,7 +262,7 @@ impl TieredReplicas {
     fn send(
         &mut self,
         cx: &mut Context<'_>,
-        log_key: LogKey,
+        log: LogIdentity,
         ticket: TierRequestTicket,
         request: BucketRequest,
         part_bytes: usize,
@@ -253,10 +270,10 @@ impl TieredReplicas {
         match self.queue_for(ticket) {
             None => self.requests += 1,
             Some(queue) if queue.in_flight < BACKGROUND_REQUESTS_MAX => queue.in_flight += 1,
-            Some(queue) => return queue.waiting.push_back((log_key, ticket, request)),
+            Some(queue) => return queue.waiting.push_back((log, ticket, request)),
         }
         cx.ask_bucket(request, move |response| {
-            JobCompletion::Tier(log_key, TierJob::Answered { ticket, part_bytes, response })
+            JobCompletion::Tier(log, TierJob::Answered { ticket, part_bytes, response })
         });
     }
 
@@ -276,8 +293,8 @@ impl TieredReplicas {
         queue.in_flight -= 1;
         // A broker that has lost the bucket to a restore never gets it back.
         let may_send = cx.shared.tier.generation().is_some() && !cx.metadata.stopping;
-        if may_send && let Some((log_key, ticket, request)) = queue.waiting.pop_front() {
-            self.send(cx, log_key, ticket, request, 0);
+        if may_send && let Some((log, ticket, request)) = queue.waiting.pop_front() {
+            self.send(cx, log, ticket, request, 0);
         }
     }
 
@@ -315,24 +332,20 @@ impl TieredReplicas {
             // The throttle forgives a debt after a few seconds, so a low rate needs small parts.
             let part_bytes = rate.map_or(part_bytes, |it| part_bytes.min(it.max(4096) as usize));
             let mut disk = cx.log_dir(log_key).blocking();
+            let log = identity_of(cx, log_key);
             self.parts += 1;
             cx.run_background(cx.logs.dir_of(log_key), part_bytes as u64, move || {
                 let piece = upload.step(&mut disk, part_bytes);
-                JobCompletion::Tier(log_key, TierJob::Read { ticket, upload, piece })
+                JobCompletion::Tier(log, TierJob::Read { ticket, upload, piece })
             });
         }
     }
 
-    /// A request or a read of the replica `log_key` has ended. The replica may be gone.
-    pub fn job_done(&mut self, cx: &mut Context<'_>, log_key: LogKey, job: TierJob) {
+    /// A request or a read that this shard has begun has ended. Its replica may be gone.
+    pub fn job_done(&mut self, cx: &mut Context<'_>, log: LogIdentity, job: TierJob) {
         match &job {
             TierJob::Answered { ticket, part_bytes, response } => {
                 self.end_request(cx, *ticket);
-                if self.best_effort.contains_key(&log_key)
-                    && !matches!(response, Err(BucketError::Failed(_)))
-                {
-                    self.last_response_ms = cx.reactor.steady_ms();
-                }
                 self.parts -= usize::from(*part_bytes > 0);
                 match response {
                     Ok(_) => cx.counters.tier.uploaded_bytes += *part_bytes as u64,
@@ -345,9 +358,53 @@ impl TieredReplicas {
                 cx.counters.tier.errors += u64::from(piece.is_err());
             }
         }
+        self.deliver(cx, log, job);
+    }
+
+    /// Gives the result of a job to its replica, on this shard or on another one. A lost result
+    /// would leave the replica waiting for ever.
+    pub fn deliver(&mut self, cx: &mut Context<'_>, log: LogIdentity, job: TierJob) {
+        if cx.metadata.moving == Some(log.partition) {
+            return self.held.push((log, job));
+        }
+        let TopicPartition { topic, index } = log.partition;
+        if let Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
+            cx.metadata.location(log.partition)
+        {
+            // A log that has been opened again knows nothing of its earlier jobs.
+            if cx.logs.get(log_key).is_some_and(|open| open.portable.identity == Some(log)) {
+                self.take_result(cx, log_key, job);
+            }
+        } else if let Some(owner) = cx.shared.cluster.placement.shard_of(topic, index)
+            && owner != cx.metadata.shard
+        {
+            cx.post(owner, BusMessage::TierJobEnded(log, Box::new(job)));
+        }
+    }
+
+    /// A handover has ended, so the results that it has held up can go to the partition's owner.
+    pub fn resume_held(&mut self, cx: &mut Context<'_>) {
+        for (log, job) in std::mem::take(&mut self.held) {
+            self.deliver(cx, log, job);
+        }
+    }
+
+    /// A log has come from another shard. If it is uploading a segment, it goes on with that.
+    pub fn adopt(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        if tier_in(cx, log_key).is_some_and(|tier| tier.is_uploading()) {
+            self.uploading.push_back(log_key);
+        }
+    }
+
+    fn take_result(&mut self, cx: &mut Context<'_>, log_key: LogKey, job: TierJob) {
         let Some(context) = tier_context(cx).filter(|_| !cx.metadata.stopping) else { return };
         let (ticket, upload, piece) = match job {
             TierJob::Answered { ticket, response, .. } => {
+                if self.best_effort.contains_key(&log_key)
+                    && !matches!(response, Err(BucketError::Failed(_)))
+                {
+                    self.last_response_ms = context.now_ms;
+                }
                 return self.run(cx, &context, log_key, Some((ticket, response)));
             }
             TierJob::Read { ticket, upload, piece } => (ticket, upload, piece),
@@ -363,10 +420,11 @@ impl TieredReplicas {
         if needs_repair {
             cx.emit(ShardEvent::Verify(log_key));
         }
+        let log = identity_of(cx, log_key);
         let Some(tier) = tier_in(cx, log_key) else { return };
         for request in tier.stepped(&context, ticket, upload, piece) {
             self.parts += usize::from(part_bytes > 0);
-            self.send(cx, log_key, ticket, request, part_bytes);
+            self.send(cx, log, ticket, request, part_bytes);
         }
     }
 }

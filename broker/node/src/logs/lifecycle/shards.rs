@@ -6,6 +6,7 @@ use ringlog_metadata::{TopicPartition, names};
 use ringlog_partition::refused::ProducerOrder;
 use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
+use ringlog_partition::tier::replica::{ManifestReconciliation, TieringState};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::journal::JournalFences;
 
@@ -38,14 +39,17 @@ impl LogManager {
         let partition = &replica.partition;
         let log = &partition.log;
         let assignment = cx.shared.dirs.assignments().get(topic_partition);
+        let reconciliation = partition.tier.as_deref().map(TieringState::reconciliation);
+        let is_reconciling =
+            reconciliation.is_some_and(|step| *step != ManifestReconciliation::Done);
         let obstacles = [
             (names::is_internal(&partition.topic.name), "it belongs to a coordinator"),
-            (partition.tier.is_some() || log.config().tiering.is_some(), "its topic is tiered"),
             (cx.metadata.stopping, "the broker is stopping"),
             // The metadata that another shard would apply still makes this replica the leader.
             (partition.is_leader() != leads, "the broker has resigned"),
             (log.is_failed() || self.outages.contains(topic_partition), "its log is offline"),
             (replica.state.is_removing(), "its log is being closed"),
+            (is_reconciling, "its log is being compared with the bucket"),
             (log.is_cleaning(), "it is being compacted"),
             (partition.requested_truncation().is_some(), "it is being truncated"),
             (log.awaits_checkpoint(), "it waits for a checkpoint"),
