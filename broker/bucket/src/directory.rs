@@ -90,7 +90,8 @@ fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 fn refuse_link(path: &Path) -> io::Result<()> {
     if path.is_symlink() {
-        Err(io::Error::other(format!("{} is a symbolic link; remove it", path.display())))
+        let name = path.file_name().unwrap_or_default().display();
+        Err(io::Error::other(format!("the folder {name} is a symbolic link; remove it")))
     } else {
         Ok(())
     }
@@ -176,11 +177,11 @@ impl DirectoryBucket {
                 self.delete(&key).map(|()| Ok(BucketResponse::Deleted))
             }
         };
-        let root = self.0.display();
+        // `/health` quotes these texts to anybody, so they do not have the directory's path.
         result.unwrap_or_else(|error| {
             Err(BucketError::Failed(match found(fs::metadata(&self.0)) {
-                Ok(None) => format!("the directory {root} does not exist; create or mount it"),
-                _ => format!("{root}: {error}"),
+                Ok(None) => "the bucket's directory does not exist; create or mount it".into(),
+                _ => format!("in the bucket's directory: {error}"),
             }))
         })
     }

@@ -12,7 +12,7 @@ pub struct ConfigError {
 }
 
 /// Why one value cannot be used, and what to do about it. The caller adds the value's place.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidValue(String);
 

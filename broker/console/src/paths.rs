@@ -1,18 +1,15 @@
 //! Keeps the paths of the machine out of what the HTTP port tells without a login.
 //!
-//! A log directory appears as its place in the configuration, such as `log.dirs[0]`. The log and
-//! `ringlog cluster status` have the real paths.
+//! The facts behind `/health` and `/metrics` have a path in one place only, which is
+//! [`LogDirMetrics::path`]. For an anonymous reader, that field gets the directory's place in the
+//! configuration, such as `log.dirs[0]`, before any text is made from it.
+//!
+//! Invariant: no other text of a problem has a path. It names the setting instead, and the node's
+//! log has the path.
 
 use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, absolute};
 use ringlog_metrics::ShardSnapshot;
-use ringlog_wire::text::{after, prefix};
-
-/// The paths of URLs that the texts of `/health` mention.
-const ENDPOINTS: [&str; 4] = ["/health", "/metrics", "/config", "/config/SUBJECT"];
-/// A path begins after one of these characters, or after `file:`.
-const BEFORE_PATH: [char; 6] = [' ', '"', '(', '=', '`', '\''];
-/// A path that is not a known directory ends before one of these.
-const AFTER_PATH: [char; 8] = [' ', '"', '\\', ')', ',', ':', '`', '\''];
+use ringlog_metrics::snapshot::LogDirMetrics;
 
 /// Who gets an answer of the HTTP port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,67 +31,41 @@ impl Audience {
     }
 }
 
-/// The node's directories, each with the name that stands for it.
-pub(crate) struct PathMask(Vec<(String, String)>);
-
-impl PathMask {
-    pub fn new(config: &Config) -> PathMask {
-        let mut names = Vec::new();
-        for (index, dir) in config.log_dirs.iter().enumerate() {
-            names.push((absolute(dir).display().to_string(), format!("log.dirs[{index}]")));
-        }
-        names.push((absolute(&config.data_dir).display().to_string(), "metadata.log.dir".into()));
-        PathMask(names)
-    }
-
-    /// Replaces the paths that become the labels of metrics.
-    pub fn apply_to_labels(&self, snapshots: &mut [ShardSnapshot]) {
-        for (at, dir) in snapshots.iter_mut().flat_map(|it| it.log_dirs.iter_mut().enumerate()) {
-            let known = self.0.iter().find(|(path, _)| *path == dir.path);
-            dir.path = known.map_or_else(|| format!("removed[{at}]"), |(_, name)| name.clone());
-        }
-    }
-
-    /// Replaces the absolute paths in a text, which may be JSON.
-    pub fn apply(&self, mut text: &str) -> String {
-        let mut masked = String::new();
-        while let Some(at) = text.find('/') {
-            masked += prefix(text, at);
-            let is_path =
-                masked.is_empty() || masked.ends_with(BEFORE_PATH) || masked.ends_with("file:");
-            let (length, name) = if is_path { self.replacement(after(text, at)) } else { (1, "/") };
-            masked += name;
-            text = after(text, at + length);
-        }
-        masked + text
-    }
-
-    /// The length of the path with which `text` begins, and what stands for it.
-    fn replacement<'a>(&'a self, text: &'a str) -> (usize, &'a str) {
-        let is_dir = |path: &str| {
-            let rest = text.strip_prefix(path);
-            rest.is_some_and(|rest| rest.starts_with('/') || first_word(rest).is_empty())
-        };
-        if let Some((path, name)) = self.0.iter().find(|(path, _)| is_dir(path)) {
-            return (path.len(), name);
-        }
-        let word = first_word(text);
-        if ENDPOINTS.contains(&word) {
-            return (word.len(), word);
-        }
-        // A further word with a slash is the rest of a path that has a space.
-        let mut length = word.len();
-        while let Some(next) = after(text, length).strip_prefix(' ').map(first_word)
-            && next.contains('/')
-        {
-            length += 1 + next.len();
-        }
-        (length, "(a path)")
-    }
+/// The names that stand for the node's directories.
+pub(crate) struct DirectoryNames {
+    /// The absolute paths in `log.dirs`, in their order.
+    log_dirs: Vec<String>,
+    /// The absolute path of `metadata.log.dir`.
+    metadata_dir: String,
 }
 
-fn first_word(text: &str) -> &str {
-    text.split(AFTER_PATH).next().unwrap_or_default().trim_end_matches('.')
+impl DirectoryNames {
+    pub fn new(config: &Config) -> DirectoryNames {
+        let log_dirs = config.log_dirs.iter().map(|dir| absolute(dir).display().to_string());
+        let metadata_dir = absolute(&config.data_dir).display().to_string();
+        DirectoryNames { log_dirs: log_dirs.collect(), metadata_dir }
+    }
+
+    /// Replaces the path of each directory in the `snapshots` with its name.
+    pub fn replace_paths(&self, snapshots: &mut [ShardSnapshot]) {
+        for shard in snapshots {
+            for (position, dir) in shard.log_dirs.iter_mut().enumerate() {
+                dir.path = self.name_of(dir, position);
+            }
+        }
+    }
+
+    /// `position` is the directory's place among those that the node knows.
+    fn name_of(&self, dir: &LogDirMetrics, position: usize) -> String {
+        if let Some(index) = self.log_dirs.iter().position(|path| *path == dir.path) {
+            format!("log.dirs[{index}]")
+        } else if dir.path == self.metadata_dir {
+            "metadata.log.dir".into()
+        } else {
+            // The directory has left the configuration, but the node still misses its replicas.
+            format!("removed[{position}]")
+        }
+    }
 }
 
 #[cfg(test)]
@@ -102,18 +73,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_get_names_and_other_paths_are_left_out() {
-        let dirs = [("/mnt/a b", "log.dirs[0]"), ("/mnt/a b2", "log.dirs[1]")];
-        let mask = PathMask(dirs.map(|(path, name)| (path.into(), name.into())).into());
-        for (text, masked) in [
-            ("The volume of /mnt/a b2 is slow.", "The volume of log.dirs[1] is slow."),
-            ("full (/mnt/a b), as /mnt/a b/t-0.", "full (log.dirs[0]), as log.dirs[0]/t-0."),
-            (r#"["/etc/k.p12: x \"/y\""]"#, r#"["(a path): x \"(a path)\""]"#),
-            ("file:///srv/bucket fails. See /health.", "file:(a path) fails. See /health."),
-            ("/my tls/a b/k.pem: no key", "(a path): no key"),
-            ("s3://bucket/prefix at 3 MB/s", "s3://bucket/prefix at 3 MB/s"),
-        ] {
-            assert_eq!(mask.apply(text), masked);
-        }
+    fn each_directory_gets_a_name_of_its_own() {
+        let log_dirs = vec!["/mnt/a b".into(), "/mnt/a b2".into()];
+        let names = DirectoryNames { log_dirs, metadata_dir: "/srv/meta".into() };
+        let dirs = ["/srv/meta", "/mnt/a b2", "/mnt/a b", "/mnt/old"]
+            .map(|path| LogDirMetrics { path: path.into(), ..LogDirMetrics::default() });
+        let mut snapshots = [ShardSnapshot { log_dirs: dirs.into(), ..ShardSnapshot::default() }];
+        names.replace_paths(&mut snapshots);
+        let shown = Vec::from_iter(snapshots[0].log_dirs.iter().map(|dir| dir.path.as_str()));
+        assert_eq!(shown, ["metadata.log.dir", "log.dirs[1]", "log.dirs[0]", "removed[3]"]);
     }
 }

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use crate::health;
 use crate::health::{BrokerSnapshot, HealthVerdict};
 use crate::lag::GroupMetrics;
-use crate::paths::{Audience, PathMask};
+use crate::paths::{Audience, DirectoryNames};
 use crate::response::{HttpResponse, JSON, build_response};
 
 /// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
@@ -128,12 +128,13 @@ pub(crate) struct ShardQuerier {
     started_seconds: f64,
     /// The last page of metrics for each [`Audience`]. Most nodes have only one of them.
     pages: [Option<CachedResult<Bytes>>; 2],
-    broker_snapshot: Option<CachedResult<BrokerSnapshot>>,
+    /// The facts for the last verdict, also for each audience.
+    broker_snapshots: [Option<CachedResult<BrokerSnapshot>>; 2],
     was_ready: bool,
     has_caught_up: bool,
     recent: RecentSamples,
     groups: Option<GroupMetrics>,
-    mask: PathMask,
+    directory_names: DirectoryNames,
 }
 
 impl ShardQuerier {
@@ -153,12 +154,12 @@ impl ShardQuerier {
             node_id,
             started_seconds,
             pages: [None, None],
-            broker_snapshot: None,
+            broker_snapshots: [None, None],
             was_ready: false,
             has_caught_up: false,
             recent: RecentSamples::new((clocks.now)()),
             groups,
-            mask: PathMask::new(config),
+            directory_names: DirectoryNames::new(config),
         }
     }
 
@@ -169,15 +170,11 @@ impl ShardQuerier {
     fn answer(&mut self, endpoint: MonitoringEndpoint, audience: Audience) -> EndpointResponse {
         let verdict = match endpoint {
             MonitoringEndpoint::Metrics => return self.metrics(audience),
-            MonitoringEndpoint::Health => health::health(self.fresh_snapshot()),
-            MonitoringEndpoint::Ready => self.ready(),
-            MonitoringEndpoint::CaughtUp => self.caught_up(),
+            MonitoringEndpoint::Health => health::health(self.fresh_snapshot(audience)),
+            MonitoringEndpoint::Ready => self.ready(audience),
+            MonitoringEndpoint::CaughtUp => self.caught_up(audience),
         };
-        let body = match audience {
-            Audience::Operator => verdict.line(),
-            Audience::Anonymous => self.mask.apply(&verdict.line()),
-        };
-        EndpointResponse { is_good: verdict.is_good, kind: JSON, body: body.into() }
+        EndpointResponse { is_good: verdict.is_good, kind: JSON, body: verdict.line().into() }
     }
 
     fn metrics(&mut self, audience: Audience) -> EndpointResponse {
@@ -188,8 +185,8 @@ impl ShardQuerier {
         }
         // Drop the old page first, so that it is not in memory beside the new one.
         self.pages[audience as usize] = None;
-        let mut broker_snapshot =
-            self.take_snapshot(MetricsDetail::All { partitions_max: PARTITIONS_MAX });
+        let broker_snapshot =
+            self.take_snapshot(MetricsDetail::All { partitions_max: PARTITIONS_MAX }, audience);
         if broker_snapshot.snapshots.len() < broker_snapshot.shards {
             // Sums that lack one shard would look like counters that were reset.
             return EndpointResponse::of_silent_shard();
@@ -201,9 +198,6 @@ impl ShardQuerier {
             findings: health::findings(&broker_snapshot),
             status: broker_snapshot.status,
         };
-        if audience == Audience::Anonymous {
-            self.mask.apply_to_labels(&mut broker_snapshot.snapshots);
-        }
         let mut page = report::page(&broker_snapshot.snapshots, &info);
         page += &self.recent.page((self.clocks.now)(), &broker_snapshot.snapshots, &info.status);
         if let (Some(groups), Some(remote)) = (&mut self.groups, self.remote.get()) {
@@ -215,20 +209,20 @@ impl ShardQuerier {
         EndpointResponse { is_good: true, kind: TEXT, body: page }
     }
 
-    fn ready(&mut self) -> HealthVerdict {
-        let verdict = health::ready(self.fresh_snapshot());
+    fn ready(&mut self, audience: Audience) -> HealthVerdict {
+        let verdict = health::ready(self.fresh_snapshot(audience));
         self.was_ready |= verdict.is_good;
         verdict
     }
 
     /// Once the broker has caught up, this answers like `/ready`. Otherwise a burst that makes all
     /// followers lag would take all brokers out of service.
-    fn caught_up(&mut self) -> HealthVerdict {
-        let ready = self.ready();
+    fn caught_up(&mut self, audience: Audience) -> HealthVerdict {
+        let ready = self.ready(audience);
         if self.has_caught_up {
             return ready;
         }
-        let verdict = health::caught_up(self.fresh_snapshot());
+        let verdict = health::caught_up(self.fresh_snapshot(audience));
         self.has_caught_up = verdict.is_good;
         verdict
     }
@@ -238,20 +232,23 @@ impl ShardQuerier {
         self.remote.get().map_or(0, ShardSender::shards)
     }
 
-    fn fresh_snapshot(&mut self) -> &BrokerSnapshot {
+    fn fresh_snapshot(&mut self, audience: Audience) -> &BrokerSnapshot {
         let shards = self.shards();
-        let cached =
-            self.broker_snapshot.take().filter(|it| self.is_fresh(it) && it.value.shards == shards);
+        let last = self.broker_snapshots[audience as usize].take();
+        let cached = last.filter(|last| self.is_fresh(last) && last.value.shards == shards);
         let cached = cached.unwrap_or_else(|| {
-            let value = self.take_snapshot(MetricsDetail::Health);
+            let value = self.take_snapshot(MetricsDetail::Health, audience);
             CachedResult { at: (self.clocks.now)(), value }
         });
-        &self.broker_snapshot.insert(cached).value
+        &self.broker_snapshots[audience as usize].insert(cached).value
     }
 
-    fn take_snapshot(&self, detail: MetricsDetail) -> BrokerSnapshot {
+    fn take_snapshot(&self, detail: MetricsDetail, audience: Audience) -> BrokerSnapshot {
         let shards = self.shards();
-        let snapshots = self.ask(detail);
+        let mut snapshots = self.ask(detail);
+        if audience == Audience::Anonymous {
+            self.directory_names.replace_paths(&mut snapshots);
+        }
         let mut status = self.status.lock().clone();
         status.expire((self.clocks.now)());
         BrokerSnapshot { shards, snapshots, status, was_ready: self.was_ready }

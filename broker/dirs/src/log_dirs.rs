@@ -158,6 +158,8 @@ pub struct AbsentDir {
     pub path: String,
     /// What is wrong, and what the operator can do.
     pub problem: String,
+    /// The same for `/health`, which must not have a path.
+    pub problem_without_path: String,
 }
 
 /// All log directories, and which of them has each replica.
@@ -232,9 +234,9 @@ impl LogDirs {
             window_bytes: dir.condition.load.window_bytes(),
             space: dir.space.metrics(),
         });
-        let absent = self.absent.iter().map(|AbsentDir { path, problem }| LogDirMetrics {
-            path: path.clone(),
-            problem: Some(problem.clone()),
+        let absent = self.absent.iter().map(|dir| LogDirMetrics {
+            path: dir.path.clone(),
+            problem: Some(dir.problem_without_path.clone()),
             ..LogDirMetrics::default()
         });
         open.chain(absent).collect()

@@ -107,7 +107,8 @@ fn status_of(listener: &ListenerTls) -> TlsStatus {
         expires_seconds: it.expires_seconds,
     };
     let own = chain.iter().map(|it| describe("keystore", it));
-    let refusal = state.refusal.iter().map(|why| {
+    let refusal = state.refusal.iter().map(|refusal| {
+        let why = refusal.without_path();
         format!(
             "The listener {name} keeps its old TLS stores, because the new ones are refused: \
              {why}. Repair them before the next restart."

@@ -42,7 +42,7 @@ fn run_checks(config: &Config, result: &mut DryRun) -> anyhow::Result<()> {
     }
     let contents = inspect(&data, config).map_err(in_dir(config))?;
     let additional = AdditionalLogDirs::inspect(config, &data, contents.as_ref())?;
-    let absent = |AbsentDir { path, problem }: &AbsentDir| format!("{path} is offline: {problem}");
+    let absent = |dir: &AbsentDir| format!("{} is offline: {}", dir.path, dir.problem);
     result.warnings.extend(additional.absent.iter().map(absent));
     result.cluster_id = contents.as_ref().map(|it| it.root.cluster_id.clone());
     result.warnings.extend(contents.iter().flat_map(|it| it.root.warnings.clone()));

@@ -40,6 +40,10 @@ fn try_record(data: &DataDir) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// What `/health` says instead of [`explain_missing`], whose command has a path.
+pub(super) const MISSING_IN_SHORT: &str =
+    "meta.properties is missing. The log of this start has the command that writes it";
+
 /// Why the node cannot use `data`, which has neither the file nor its copy, and the command that
 /// writes the file.
 pub(super) fn explain_missing(config: &Config, data: &DataDir) -> String {

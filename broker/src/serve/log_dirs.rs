@@ -112,7 +112,8 @@ impl AdditionalLogDirs {
                     return Err(refusal(path, why));
                 }
                 LogDirProblem::LacksIdentity(problem) => {
-                    dirs.absent.push(AbsentDir { path: name(path), problem });
+                    let problem_without_path = identity::MISSING_IN_SHORT.into();
+                    dirs.absent.push(AbsentDir { path: name(path), problem, problem_without_path });
                 }
                 _ => dirs.note_absent(path, NOT_MOUNTED),
             }
@@ -309,7 +310,7 @@ impl AdditionalLogDirs {
         self.check_given_up(config)?;
         let has_none = self.usable.is_empty() && !config.log_dirs.contains(&config.data_dir);
         match self.absent.first().filter(|_| has_none) {
-            Some(AbsentDir { path, problem }) => Err(refusal(path.as_ref(), problem)),
+            Some(AbsentDir { path, problem, .. }) => Err(refusal(path.as_ref(), problem)),
             None => Ok(()),
         }
     }
@@ -404,7 +405,7 @@ pub(super) fn absent(path: String, why: &str, id: Option<Uuid>) -> AbsentDir {
     let give_up = id.map(|id| format!(". If it is lost for good, start with --lost-dirs {id}"));
     let problem =
         format!("{why}. Bring it back, and restart the broker{}", give_up.unwrap_or_default());
-    AbsentDir { path, problem }
+    AbsentDir { path, problem_without_path: problem.clone(), problem }
 }
 
 fn inspect_one(

@@ -75,13 +75,14 @@ fn report(source: &JwtKeySource, status: &SharedStatus, loaded: &anyhow::Result<
         }
         return;
     };
+    let listener = &source.listener;
     let text = format!(
-        "The keys for OAUTHBEARER cannot be fetched ({origin}): {why:#}. Only tokens that were \
-         signed with keys from an earlier fetch are accepted. Check the identity provider, and \
-         that this node can reach it."
+        "The keys for OAUTHBEARER cannot be fetched for the listener {listener}: {why:#}. Only \
+         tokens that were signed with keys from an earlier fetch are accepted. Check the identity \
+         provider, and that this node can reach it."
     );
     if status.lock().key_problems.insert(origin.clone(), text.clone()).is_none() {
-        tracing::warn!("{text}");
+        tracing::warn!(setting = origin, "{text}");
     }
 }
 

@@ -83,13 +83,26 @@ pub struct TlsMaterial {
 }
 
 /// A TLS setting, or a file that it names, cannot be used.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{setting}: {why}")]
 pub struct SettingError {
     /// The name of the setting, without a listener's prefix.
     pub setting: &'static str,
     /// What is wrong. The text quotes no secret.
     pub why: String,
+    /// The same without the path of the setting's file, for readers who have not logged in.
+    pub why_without_path: String,
+}
+
+impl SettingError {
+    /// An error whose text has no path.
+    pub fn new(setting: &'static str, why: String) -> SettingError {
+        SettingError { setting, why_without_path: why.clone(), why }
+    }
+
+    fn of_store(setting: &'static str, error: &StoreError) -> SettingError {
+        SettingError { setting, why: error.to_string(), why_without_path: error.without_path() }
+    }
 }
 
 /// Why a TLS setting cannot have a value.
@@ -217,7 +230,7 @@ pub fn check_setting(name: &str, value: &str) -> Result<(), ValueError> {
 
 /// Attributes an error to a setting.
 pub(super) fn about<E: ToString>(setting: &'static str) -> impl Fn(E) -> SettingError {
-    move |why| SettingError { setting, why: why.to_string() }
+    move |why| SettingError::new(setting, why.to_string())
 }
 
 fn items(list: &str) -> impl Iterator<Item = &str> {
@@ -281,7 +294,8 @@ fn key_store(
         (None, Some(_), None) => (INLINE_KEY, Err(StoreError::Needs(INLINE_CHAIN))),
         (None, None, Some(_)) => (INLINE_CHAIN, Err(StoreError::Needs(INLINE_KEY))),
     };
-    store.and_then(|store| identity(store, provider)).map(Some).map_err(about(name))
+    let store = store.map_err(|error| SettingError::of_store(name, &error))?;
+    identity(store, provider).map(Some).map_err(about(name))
 }
 
 /// Takes the first key of a store, finds its certificate, and follows that one's issuers.
@@ -315,7 +329,8 @@ fn trust_store(
         (None, Some(text)) => (INLINE_TRUSTED, StoreContents::of_pem(&text, passwords)),
         _ => (TRUST_STORE, Err(StoreError::ConflictsWith(INLINE_TRUSTED))),
     };
-    let trusted = certificates_of(&store.map_err(about(name))?);
+    let store = store.map_err(|error| SettingError::of_store(name, &error))?;
+    let trusted = certificates_of(&store);
     let trust = TrustedCertificates::new(&trusted).map_err(about(name))?;
     Ok(Some((trusted, trust)))
 }

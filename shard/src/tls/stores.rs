@@ -99,6 +99,23 @@ pub(super) enum StoreError {
     Needs(&'static str),
 }
 
+impl StoreError {
+    /// The message without the file's path.
+    pub fn without_path(&self) -> String {
+        match self {
+            StoreError::Unreadable { error, .. } => format!("the file cannot be read: {error}"),
+            StoreError::NotASmallFile { .. } => {
+                format!("it is not a file of at most {} MiB", FILE_BYTES_MAX >> 20)
+            }
+            StoreError::Jceks { .. } => {
+                "the file is in Java's format JCEKS. The log says how to convert it".into()
+            }
+            StoreError::InFile { why, .. } => why.without_path(),
+            other => other.to_string(),
+        }
+    }
+}
+
 /// Reads a regular file of a bounded size. A pipe or a device could block for ever.
 pub(super) fn read_file(path: &str) -> Result<Vec<u8>, StoreError> {
     let unreadable = |error| StoreError::Unreadable { path: path.into(), error };

@@ -18,8 +18,10 @@ pub struct JwtKeySource {
     /// `sasl.oauthbearer.jwks.endpoint.url`. It begins with `file:`, `http://` or `https://`, and
     /// may hold a password.
     pub url: String,
-    /// Where the operator gave the address. Messages name this place instead of the address.
+    /// Where the operator gave the address. The log names this place instead of the address.
     pub origin: String,
+    /// The first listener that uses the keys. `/health` names it, because `origin` can be a path.
+    pub listener: String,
     /// The time between two fetches.
     pub refresh: Duration,
     /// The first wait after a failed fetch, which doubles with each further failure.
@@ -71,6 +73,7 @@ pub(super) fn resolve(
         known.push(JwtKeySource {
             url,
             origin,
+            listener: listener.to_string(),
             refresh,
             backoff,
             backoff_max,

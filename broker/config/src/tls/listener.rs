@@ -65,10 +65,33 @@ pub struct ActiveKeyStores {
     /// What they contain.
     pub material: Arc<TlsMaterial>,
     /// Why newer stores were refused, if they were.
-    pub refusal: Option<String>,
+    pub refusal: Option<StoresRefusal>,
     /// The fingerprint of the settings and files that were last tried.
     fingerprint: u64,
     dynamic: Arc<Values>,
+}
+
+/// Why a listener's new stores cannot replace its present ones.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum StoresRefusal {
+    /// A setting, or the file that it names, cannot be used.
+    #[error(transparent)]
+    Unusable(#[from] SettingError),
+    /// The stores are sound, but the change would lock clients or nodes out.
+    #[error(transparent)]
+    Incompatible(#[from] InvalidValue),
+}
+
+impl StoresRefusal {
+    /// The message for readers who have not logged in.
+    pub fn without_path(&self) -> String {
+        match self {
+            StoresRefusal::Unusable(error) => {
+                format!("{}: {}", error.setting, error.why_without_path)
+            }
+            StoresRefusal::Incompatible(why) => why.to_string(),
+        }
+    }
 }
 
 /// The TLS of one listener.
@@ -119,7 +142,7 @@ impl ListenerTls {
         let rules = PrincipalMappingRules::parse(
             &settings.get(&dynamic, MAPPING_RULES).unwrap_or_default(),
         )
-        .map_err(|why| SettingError { setting: MAPPING_RULES, why: why.to_string() })?;
+        .map_err(|why| SettingError::new(MAPPING_RULES, why.to_string()))?;
         let fingerprint = TlsMaterial::fingerprint(&|name| settings.get(&dynamic, name));
         let LoadedKeyStores { material, server, client } =
             LoadedKeyStores::new(&settings, &dynamic, used)?;
@@ -191,7 +214,7 @@ impl ListenerTls {
         }
         let mut state = self.lock();
         state.fingerprint = fingerprint;
-        state.refusal = loaded.as_ref().err().map(ToString::to_string);
+        state.refusal = loaded.as_ref().err().cloned();
         if let Ok(LoadedKeyStores { material, server, client }) = loaded {
             for (old, new) in self.server.iter().zip(&server) {
                 old.replace(new);
@@ -204,12 +227,16 @@ impl ListenerTls {
     }
 
     /// Reads stores, and checks that they can follow the present ones.
-    fn load_successor(&self, dynamic: &Values) -> Result<LoadedKeyStores, InvalidValue> {
+    fn load_successor(&self, dynamic: &Values) -> Result<LoadedKeyStores, StoresRefusal> {
         let used = ListenerUse { accepts: self.server.is_some(), connects: self.client.is_some() };
-        let loaded =
-            LoadedKeyStores::new(&self.settings, dynamic, used).map_err(InvalidValue::new)?;
+        let loaded = LoadedKeyStores::new(&self.settings, dynamic, used)?;
+        self.check_change(&loaded.material)?;
+        Ok(loaded)
+    }
+
+    /// Checks that those who trust the present stores will trust the `new` ones.
+    fn check_change(&self, new: &TlsMaterial) -> Result<(), InvalidValue> {
         let old = self.state().material;
-        let new = &loaded.material;
         match (old.chain.first(), new.chain.first()) {
             (Some(_), None) => return Err(invalid!("the key store cannot be removed")),
             (Some(old), Some(new)) if old != new => self.check_successor(old, new)?,
@@ -218,14 +245,14 @@ impl ListenerTls {
         if !old.trusted.is_empty() && new.trusted.is_empty() {
             return Err(invalid!("the trust store cannot be removed"));
         }
-        if used.connects && old.trusts_itself() && !new.trusts_itself() {
+        if self.client.is_some() && old.trusts_itself() && !new.trusts_itself() {
             return Err(invalid!(
                 "the trust store does not accept the key store's certificate, so the nodes would \
                  refuse each other. Add a new authority to the trust stores of all nodes before \
                  you use it"
             ));
         }
-        Ok(loaded)
+        Ok(())
     }
 
     /// As in Kafka, a new certificate must keep the principal and the host names of the old one.

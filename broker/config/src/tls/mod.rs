@@ -13,7 +13,7 @@ use ringlog_metadata::MetadataImage;
 use ringlog_shard::tls::{self, ClientTls, SettingError};
 use ringlog_wire::security::SecurityProtocol;
 
-pub use self::listener::{ActiveKeyStores, ListenerTls, UnmappedSubject};
+pub use self::listener::{ActiveKeyStores, ListenerTls, StoresRefusal, UnmappedSubject};
 use self::listener::{ListenerSettings, ListenerUse};
 use self::mapping::PrincipalMappingRules;
 use crate::cluster::{ClusterConfig, ControllerConfig};
@@ -132,7 +132,7 @@ pub(super) fn resolve(
             }
             Err(problem) => Some(problem),
         };
-        if let Some(SettingError { setting, why }) = problem {
+        if let Some(SettingError { setting, why, .. }) = problem {
             let given = sources.setting_of_listener(name, setting);
             let origin = given.map_or(setting.to_string(), |given| given.origin.origin);
             report.problem(origin, format!("for the listener {name}, {why}"));
