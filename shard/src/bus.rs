@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::lane::{LaneReceiver, LaneSender, lane};
 use crate::load::ShardLoad;
-use crate::seam::Socket;
+use crate::seam::{self, Socket};
 use crate::service::ShardId;
 
 /// The maximum number of messages taken from one lane per turn, so that no sender starves the
@@ -160,6 +160,7 @@ impl<M: Send> Bus<M> {
             let asleep = peer.sleeping.load(Ordering::Relaxed)
                 && peer.sleeping.swap(false, Ordering::AcqRel);
             if asleep && let Some(descriptor) = peer.ring.get() {
+                peer.load.note_wake_up(seam::now());
                 wake(descriptor.as_raw_fd());
             }
         }

@@ -12,6 +12,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use crate::load::ShardActivity;
 use crate::reactor::ShardLimits;
 use crate::service::Service;
 use crate::turn::Shard;
@@ -57,6 +58,8 @@ pub(crate) fn wait_for_work<S: Service>(
     polls: &mut PollHistory,
 ) -> io::Result<()> {
     let ShardLimits { spin, coalesce, .. } = shard.reactor.limits;
+    // Unless the shard goes to sleep, its next turn begins when the poll ends, at the latest.
+    shard.meter.activity = ShardActivity::Runnable(shard.reactor.now() + spin);
     if !spin.is_zero() && polls.is_due() {
         let found = poll(shard, spin)?;
         polls.note(found);
@@ -65,6 +68,7 @@ pub(crate) fn wait_for_work<S: Service>(
         }
     }
     if !coalesce.is_zero() && !shard.has_work() {
+        shard.meter.activity = ShardActivity::Idle;
         std::thread::sleep(cut_at_deadline(shard, coalesce));
     }
     sleep(shard)
@@ -100,6 +104,10 @@ fn sleep<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
     let wait = shard.until_next_deadline().map_or(SubmitWait::Forever, SubmitWait::AtMost);
     let slept = shard.reactor.ring.wait(wait);
     shard.wake_up();
+    // Only another shard can tell since when this one should have been awake.
+    let bus = &shard.reactor.bus;
+    let woken_at = bus.load_of(bus.me()).woken_after(shard.reactor.now());
+    shard.meter.activity = woken_at.map_or(ShardActivity::Idle, ShardActivity::Runnable);
     slept
 }
 

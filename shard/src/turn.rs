@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::buf::ReceiveChunk;
 use crate::conn::{Conn, ConnPhase, Conns, ReceiveState};
-use crate::load::LoadMeter;
+use crate::load::{LoadMeter, ShardActivity};
 use crate::reactor::Reactor;
 use crate::seam::{self, Ring, RingBuffer, Socket};
 use crate::secure::{self, PlaintextSink};
@@ -55,7 +55,7 @@ pub(crate) struct Shard<S: Service> {
     resume_accept_at: Option<Instant>,
     refused: u64,
     refusal_logged: Option<Instant>,
-    meter: LoadMeter,
+    pub(crate) meter: LoadMeter,
     /// The bytes that all connections have received in this turn.
     received_bytes: usize,
 }
@@ -114,8 +114,11 @@ impl<S: Service> Shard<S> {
         }
         self.reactor.counts.turns += 1;
         self.reactor.counts.turns_busy += u64::from(busy);
-        self.meter.busy_since = busy.then(|| self.reactor.now());
-        Ok(if busy { TurnOutcome::Busy } else { TurnOutcome::Idle })
+        if !busy {
+            return Ok(TurnOutcome::Idle);
+        }
+        self.meter.activity = ShardActivity::Working(self.reactor.now());
+        Ok(TurnOutcome::Busy)
     }
 
     /// Tells the service all that has happened since the last turn. Returns whether anything has.
