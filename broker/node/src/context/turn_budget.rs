@@ -31,6 +31,8 @@ pub enum TurnTask {
     Markers,
     /// The groups or transactions of requests that name many.
     CoordinatorCalls,
+    /// The requests that coordinators decide on, and the records that those write.
+    CoordinatorDecisions,
     /// The bytes of state that lists of groups or transactions visit.
     CoordinatorLists,
     /// The bytes of their logs that coordinators replay.
@@ -65,6 +67,9 @@ impl TurnTask {
             TurnTask::AppendRetries => 1_000,
             TurnTask::HandleEvictions | TurnTask::Retention => 2_000,
             TurnTask::Markers | TurnTask::CoordinatorCalls => 4_000,
+            // A plain offset takes far less. But a request that crosses shards waits for three
+            // turns of its connection's shard, and a flood of commits would make each of them long.
+            TurnTask::CoordinatorDecisions => 16_000,
             TurnTask::CoordinatorTimers => TURN_NANOS / 2,
         }
     }

@@ -149,6 +149,8 @@ pub struct Coordinators {
     pub producer_ids: ProducerIdPool,
     /// The transactional InitProducerId requests that wait for the next block of ids.
     initialising: Vec<(RequestTicket, CoordinatorEvent)>,
+    /// The requests for which the last turn had no time, in the order of their arrival.
+    requests: VecDeque<(RequestTicket, CoordinatorEvent)>,
     /// The lists that wait for their turn, and other requests that visit the whole state.
     lists: VecDeque<(RequestTicket, CoordinatorEvent)>,
     /// The metadata offset of the last change to any topic.
@@ -318,9 +320,23 @@ impl Coordinators {
         self.reload_if_stalled(cx, log_key);
         let pending = PendingCaller { shard: from, caller, requester, log_key, query: None };
         let ticket = RequestTicket(self.callers.insert(pending).to_u64());
-        match subrequest.event(ticket) {
-            event if event.visits_everything() => self.lists.push_back((ticket, event)),
-            event => self.dispatch(cx, log_key, ticket, event),
+        self.requests.push_back((ticket, subrequest.event(ticket)));
+        self.continue_requests(cx);
+    }
+
+    /// Handles requests for as long as the turn has time. So a flood of commits does not hold up
+    /// the shard's partitions and connections.
+    pub fn continue_requests(&mut self, cx: &mut Context<'_>) {
+        while cx.turn.has_time(TurnTask::CoordinatorDecisions)
+            && let Some((ticket, event)) = self.requests.pop_front()
+        {
+            // A coordinator that has ended meanwhile has answered all of its requests.
+            let Some(pending) = self.callers.get(CallerKey::from_u64(ticket.0)) else { continue };
+            if event.visits_everything() {
+                self.lists.push_back((ticket, event));
+            } else {
+                self.dispatch(cx, pending.log_key, ticket, event);
+            }
         }
     }
 
@@ -339,9 +355,10 @@ impl Coordinators {
         }
     }
 
-    /// Whether a load or a list waits only for the next turn.
+    /// Whether a load, a request or a list waits only for the next turn.
     pub fn has_work(&self) -> bool {
-        !self.opened.is_empty() || self.may_resume_load() || !self.lists.is_empty()
+        let has_requests = !self.requests.is_empty() || !self.lists.is_empty();
+        has_requests || !self.opened.is_empty() || self.may_resume_load()
     }
 
     /// Handles the requests that have waited for producer ids, unless they have to wait on.
@@ -487,6 +504,9 @@ impl Coordinators {
             Ok(outcome) => outcome,
             Err(why) => return self.panicked(cx, log_key, cause, &why),
         };
+        if cause.is_some() {
+            cx.turn.spend(TurnTask::CoordinatorDecisions, 1 + decision.records.len());
+        }
         // An overdue timer runs again in a later turn, not in this one.
         let deadline = deadline.map(|at| at.max(cx.reactor.steady_ms() + 1));
         self.set_deadline(log_key, deadline);

@@ -186,6 +186,7 @@ fn measure_work(cx: &mut Context<'_>, shard: &mut ShardState) {
 
 fn continue_coordinators(cx: &mut Context<'_>, shard: &mut ShardState) {
     shard.components.coordinators.continue_loads(cx);
+    shard.components.coordinators.continue_requests(cx);
     shard.components.coordinators.continue_lists(cx);
 }
 
