@@ -4,8 +4,8 @@
 //! [`LogDirMetrics::path`]. For an anonymous reader, that field gets the directory's place in the
 //! configuration, such as `log.dirs[0]`, before any text is made from it.
 //!
-//! Invariant: no other text of a problem has a path. It names the setting instead, and the node's
-//! log has the path.
+//! Invariant: no other text of a problem has a path from the configuration. It names the setting
+//! instead, and the node's log has the path.
 
 use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, absolute};
 use ringlog_metrics::ShardSnapshot;
@@ -62,7 +62,7 @@ impl DirectoryNames {
         } else if dir.path == self.metadata_dir {
             "metadata.log.dir".into()
         } else {
-            // The directory has left the configuration, but the node still misses its replicas.
+            // The directory has left the configuration, and its replicas are offline.
             format!("removed[{position}]")
         }
     }

@@ -56,7 +56,7 @@ fn cause(shard: &ShardSnapshot, other: &ShardLoad) -> String {
                 .into(),
         };
     }
-    // This comes before the largest partition or connection, which any core would have.
+    // This comes first, because the largest partition of a slow core is not what fills it.
     if other.work >= load.work {
         return format!(
             "It gets less work done than shard {}, so its core is slow or shared, or the disk \
@@ -82,8 +82,8 @@ fn cause(shard: &ShardSnapshot, other: &ShardLoad) -> String {
         parts += &format!(", {} has {} %", partition.name, percent(partition.work));
     }
     format!(
-        "{parts}. One core serves each partition and each connection. Only partitions can move, \
-         unless --shard-balancing is off."
+        "{parts}. Connections never move. The broker moves partitions to other shards, unless \
+         --shard-balancing is off."
     )
 }
 

@@ -1,15 +1,16 @@
 //! Decides when partitions move to other shards, so that no shard is full while others have time.
 //! [`time`] estimates what a partition costs on each shard, and [`steps`] chooses the partitions.
 //!
-//! The planner gets a *measurement* of all shards at regular intervals. The first measurement after
-//! a plan's moves says whether they have helped.
+//! A *shard* is a thread with a core of its own. It is *busy* from 75 % of its time on, and
+//! *saturated* from 90 %. The planner gets a *measurement* of all shards at regular intervals. The
+//! first measurement after a plan's moves says whether they have helped.
 //!
 //! Each move pauses a partition and empties its cache, so two rules bring the moves to an end:
 //! - If a measurement has led to no move, no plan is made until the load changes or a shard is
-//!   saturated. So noise cannot tip a close decision.
+//!   saturated. Otherwise a plan that is almost worthwhile would sooner or later pass by chance.
 //! - After a plan that has failed or has not helped, the planner waits, and twice as long each
-//!   time. No move can help if all shards share their cores or one full volume. [`setbacks`] has
-//!   the details.
+//!   time. No move can help if all shards share their cores or one overloaded disk. [`setbacks`]
+//!   has the details.
 
 mod setbacks;
 mod steps;
@@ -20,7 +21,7 @@ use std::collections::BTreeSet;
 use ringlog_ids::ShardId;
 
 use self::setbacks::SetbackHistory;
-use self::steps::{PlannedMove, WORTHWHILE_PERCENT, plan_moves};
+use self::steps::{Plan, PlanGoal, WORTHWHILE_PERCENT, make_plan};
 use self::time::TimeEstimates;
 pub use self::time::{HALF_IDLE_PERCENT, SATURATED_PERCENT, ShardWork};
 use crate::TopicPartition;
@@ -82,7 +83,7 @@ enum PlannerState {
 struct RunningPlan {
     /// The measurement that has led to the plan.
     before: Vec<ShardWork>,
-    moves: Vec<PlannedMove>,
+    plan: Plan,
     /// Whether one of its moves was given up.
     has_failed: bool,
 }
@@ -92,51 +93,64 @@ impl BalancePlanner {
     /// last move.
     pub fn plan(&mut self, measured: Vec<ShardWork>) -> BalanceDecision {
         self.estimates.update(&measured);
-        self.setbacks.age(&measured);
+        self.setbacks.forget_calm_shards(&measured);
+        if let Some(back_off) = self.judge_last_plan(&measured) {
+            return back_off;
+        }
         match &self.state {
-            PlannerState::Moving(plan) => {
-                let setback = plan.judge(&measured);
-                if setback == Some(Setback::NoGain) {
-                    for planned in &plan.moves {
-                        self.estimates.refute(&plan.before, planned.from, planned.to);
-                    }
-                }
-                if let Some(setback) = setback {
-                    let measurements = self.setbacks.add(&plan.before, &measured);
-                    self.state = PlannerState::Waiting(measurements);
-                    return BalanceDecision::BackOff { setback, measurements };
-                }
-                self.state = PlannerState::Ready;
-            }
-            PlannerState::Waiting(measurements @ 2..) if self.setbacks.explains(&measured) => {
+            PlannerState::Waiting(measurements @ 2..)
+                if !self.setbacks.is_new_problem(&measured) =>
+            {
                 self.state = PlannerState::Waiting(measurements - 1);
                 return BalanceDecision::Stay;
             }
-            PlannerState::Waiting(_) => self.state = PlannerState::Ready,
             PlannerState::AtRest(at_rest) if is_still_at_rest(at_rest, &measured) => {
                 return BalanceDecision::Stay;
             }
-            // A node that is idle for a moment may come back to the load at which it was at rest.
-            PlannerState::AtRest(_) | PlannerState::Ready => {}
+            // The state stays, because a node that is idle for a moment may come back to the load
+            // at which it was at rest.
+            PlannerState::AtRest(_) => {}
+            PlannerState::Ready | PlannerState::Waiting(_) | PlannerState::Moving(_) => {
+                self.state = PlannerState::Ready;
+            }
         }
         if !measured.iter().any(ShardWork::is_busy) {
             return BalanceDecision::Stay;
         }
-        let moves = plan_moves(&measured, &self.estimates);
-        if moves.is_empty() {
+        let Some(plan) = make_plan(&measured, &self.estimates) else {
             self.state = PlannerState::AtRest(measured);
             return BalanceDecision::Stay;
-        }
-        let targets = moves.iter().map(|planned| (planned.partition, planned.to)).collect();
+        };
+        let moves = plan.moves.iter().map(|planned| (planned.partition, planned.to)).collect();
         self.state =
-            PlannerState::Moving(RunningPlan { before: measured, moves, has_failed: false });
-        BalanceDecision::Move(targets)
+            PlannerState::Moving(RunningPlan { before: measured, plan, has_failed: false });
+        BalanceDecision::Move(moves)
+    }
+
+    /// If `measured` is the first measurement after a plan's moves, begins the wait for the next
+    /// plan. Returns a decision if the plan was a setback.
+    fn judge_last_plan(&mut self, measured: &[ShardWork]) -> Option<BalanceDecision> {
+        let PlannerState::Moving(running) = &self.state else { return None };
+        let Some(setback) = running.judge(measured) else {
+            // Noise can look like a gain, so the wait of the earlier setbacks still applies. This
+            // measurement is the first one of that wait.
+            self.state = PlannerState::Waiting(self.setbacks.last_wait() + 1);
+            return None;
+        };
+        if setback == Setback::NoGain {
+            for planned in &running.plan.moves {
+                self.estimates.blame_partitions(&running.before, planned.from, planned.to);
+            }
+        }
+        let measurements = self.setbacks.add(&running.before, measured);
+        self.state = PlannerState::Waiting(measurements);
+        Some(BalanceDecision::BackOff { setback, measurements })
     }
 
     /// A move of the last plan was given up. The caller drops the rest of that plan.
     pub fn move_failed(&mut self) {
-        if let PlannerState::Moving(plan) = &mut self.state {
-            plan.has_failed = true;
+        if let PlannerState::Moving(running) = &mut self.state {
+            running.has_failed = true;
         }
     }
 }
@@ -147,18 +161,25 @@ impl RunningPlan {
         if self.has_failed {
             return Some(Setback::MoveFailed);
         }
-        // On a large node, the noise of the other shards would hide what the plan has gained.
-        let ends = self.moves.iter().flat_map(|planned| [planned.from, planned.to]);
-        let shards = BTreeSet::from_iter(ends);
-        let before = Vec::from_iter(shards.iter().map(|shard| &self.before[*shard]));
-        let after = Vec::from_iter(shards.iter().map(|shard| &after[*shard]));
-        if has_helped(&before, &after) { None } else { Some(Setback::NoGain) }
+        let moves = &self.plan.moves;
+        let has_helped = match self.plan.goal {
+            PlanGoal::RelieveShard => {
+                // On a large node, the noise of the other shards would hide what the plan has gained.
+                let ends = moves.iter().flat_map(|planned| [planned.from, planned.to]);
+                let shards = BTreeSet::from_iter(ends);
+                let before = Vec::from_iter(shards.iter().map(|shard| &self.before[*shard]));
+                let after = Vec::from_iter(shards.iter().map(|shard| &after[*shard]));
+                are_better_off(&before, &after)
+            }
+            PlanGoal::RescuePartitions => moves.iter().all(|planned| !after[planned.to].is_busy()),
+        };
+        if has_helped { None } else { Some(Setback::NoGain) }
     }
 }
 
 /// Whether some shards are better off after a plan's moves. Clients that were held back now get
 /// more done. If none were held back, the busiest shards have more time left.
-fn has_helped(before: &[&ShardWork], after: &[&ShardWork]) -> bool {
+fn are_better_off(before: &[&ShardWork], after: &[&ShardWork]) -> bool {
     let work_before: u64 = before.iter().map(|shard| shard.total()).sum();
     let work_after: u64 = after.iter().map(|shard| shard.total()).sum();
     if work_after * 100 >= work_before * (100 + GAIN_PERCENT) {

@@ -76,7 +76,7 @@ impl Measurement {
         sum
     }
 
-    /// Turns nanoseconds of work into microseconds per second, or nanoseconds per millisecond.
+    /// Turns nanoseconds of work into microseconds of work per second.
     fn rate(&self, work: u64) -> u64 {
         work / self.length_ms
     }
@@ -125,7 +125,7 @@ impl ShardBalancer {
 
     /// A move that the planner had asked for was given up.
     pub(super) fn move_failed(&mut self) {
-        // The planner is never lent during a handover.
+        // The planner has come back with its plan, and is not lent again before the plan has ended.
         if let Some(planner) = &mut self.planner {
             planner.move_failed();
         }
@@ -234,7 +234,7 @@ impl Components {
         ShardWork { busy_percent: measurement.busy_percent, fixed, partitions }
     }
 
-    /// Once a tick: samples how busy the shard is. Shard 0 also has a plan made, if every shard has
+    /// Once a second: samples how busy the shard is. Shard 0 also has a plan made, if every shard has
     /// a new measurement.
     pub fn balance_shards(&mut self, cx: &mut Context<'_>) {
         self.balancer.busy_percent_sum += cx.reactor.busy_percent(cx.metadata.shard);

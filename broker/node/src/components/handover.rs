@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The log stays open, and takes its leader's state and its unacknowledged writes along. So a
-//! handover waits for no follower, for no flush and for no request to the bucket. Reads go on until
+//! handover waits for no follower, for no flush and for no upload to the bucket. Reads go on until
 //! the log is released. A read that misses it then is repeated.
 //!
 //! Invariants:
@@ -173,6 +173,8 @@ impl Components {
             // The locks of its records would be lost, and the records would be delivered again.
             log_key if self.shares.partitions.reads(log_key) => Err("a share group reads it"),
             log_key if self.replication.repairs.concerns(log_key) => Err("it is being repaired"),
+            // Only this shard knows of the damage, and `/health` must go on reporting it.
+            _ if cx.downloads.has_damage(partition) => Err("an object in its bucket is damaged"),
             log_key => Ok(log_key),
         }
     }

@@ -1,4 +1,5 @@
-//! Remembers the plans that have failed or have not helped, and the shards that were busy then.
+//! Remembers the *setbacks*, which are the plans that have failed or have not helped, and the shards
+//! that were busy then.
 //!
 //! A setback says something about those shards only. If another shard becomes saturated, the node
 //! has a new problem, which does not have to wait.
@@ -11,8 +12,7 @@ use super::time::ShardWork;
 
 /// The wait after the first setback, in measurements.
 const WAIT_MIN: u32 = 2;
-/// The longest wait, in measurements. A shard's setback is forgotten when the shard has not been
-/// busy for this long.
+/// The longest wait, in measurements. A shard is forgotten when it has not been busy for this long.
 pub(super) const WAIT_MAX: u32 = 32;
 
 /// The setbacks that are not forgotten yet.
@@ -21,8 +21,6 @@ pub(super) struct SetbackHistory {
     /// The shards that were busy during a setback. Each has the number of measurements since it was
     /// last busy.
     calm_for: BTreeMap<ShardId, u32>,
-    /// The length of the last wait, in measurements. A plan that helps does not shorten it, because
-    /// noise can look like a gain.
     last_wait: u32,
 }
 
@@ -39,9 +37,9 @@ impl SetbackHistory {
         self.last_wait
     }
 
-    /// Forgets the setbacks of the shards that have been calm for long. Call it for each
-    /// measurement.
-    pub fn age(&mut self, measured: &[ShardWork]) {
+    /// Forgets the shards that have not been busy for long, and with the last of them the length of
+    /// the wait. Call it for each measurement.
+    pub fn forget_calm_shards(&mut self, measured: &[ShardWork]) {
         for (shard, calm_for) in &mut self.calm_for {
             *calm_for = if measured[*shard].is_busy() { 0 } else { *calm_for + 1 };
         }
@@ -51,9 +49,14 @@ impl SetbackHistory {
         }
     }
 
-    /// Whether each shard that is saturated now has had a setback.
-    pub fn explains(&self, measured: &[ShardWork]) -> bool {
+    /// The wait after the last setback, in measurements. It is 0 if all setbacks are forgotten.
+    pub fn last_wait(&self) -> u32 {
+        self.last_wait
+    }
+
+    /// Whether a shard is saturated that was not busy during any setback.
+    pub fn is_new_problem(&self, measured: &[ShardWork]) -> bool {
         ShardId::enumerate(measured)
-            .all(|(shard, work)| !work.is_saturated() || self.calm_for.contains_key(&shard))
+            .any(|(shard, work)| work.is_saturated() && !self.calm_for.contains_key(&shard))
     }
 }

@@ -31,22 +31,39 @@ pub(super) struct PlannedMove {
     pub to: ShardId,
 }
 
-/// The partitions that should move. There are none if the gain is small.
-pub(super) fn plan_moves(measured: &[ShardWork], estimates: &TimeEstimates) -> Vec<PlannedMove> {
+/// Moves that are worth making.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub goal: PlanGoal,
+    /// There is at least one.
+    pub moves: Vec<PlannedMove>,
+}
+
+/// Why a plan is worth its moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PlanGoal {
+    /// A busy shard gets much of its time back.
+    RelieveShard,
+    /// Small partitions leave a saturated shard. It stays saturated, but their clients gain a lot.
+    RescuePartitions,
+}
+
+/// Returns no plan if the gain would be small.
+pub(super) fn make_plan(measured: &[ShardWork], estimates: &TimeEstimates) -> Option<Plan> {
     let mut draft = DraftPlan::new(measured, estimates);
     let times_before = draft.times_in_descending_order();
     while draft.improve() {}
     let moves = draft.moves();
-
-    // A small partition hardly relieves a saturated shard, but its own clients gain a lot if it
-    // finds a shard with room.
-    let is_rescue = moves.iter().any(|planned| measured[planned.from].is_saturated())
-        && moves.iter().all(|planned| draft.shards[planned.to].time < BUSY_TIME);
-    if is_rescue || relieves_shard(&times_before, &draft.times_in_descending_order()) {
-        moves
-    } else {
-        Vec::new()
+    if relieves_shard(&times_before, &draft.times_in_descending_order()) {
+        return Some(Plan { goal: PlanGoal::RelieveShard, moves });
     }
+    let leaves_saturated_shard = moves.iter().any(|planned| measured[planned.from].is_saturated());
+    // Without this condition, busy shards would pass their partitions around.
+    let has_room_for_all = moves.iter().all(|planned| draft.shards[planned.to].time < BUSY_TIME);
+    if leaves_saturated_shard && has_room_for_all {
+        return Some(Plan { goal: PlanGoal::RescuePartitions, moves });
+    }
+    None
 }
 
 /// Whether a plan relieves a busy shard enough. Both lists have all shards, busiest first.
@@ -65,6 +82,8 @@ struct DraftPlan<'a> {
 struct DraftShard {
     /// The time of its fixed work and of its partitions.
     time: u64,
+    /// On a saturated shard: the time of its largest partition at the beginning.
+    largest_if_saturated: Option<u64>,
     /// The partition with the most work comes first.
     partitions: Vec<DraftPartition>,
 }
@@ -97,7 +116,9 @@ impl<'a> DraftPlan<'a> {
                 time += estimates.time(work, home, home);
                 partitions.push(DraftPartition { name, work, home });
             }
-            shards.push(DraftShard { time, partitions });
+            let largest = partitions.first().map(|first| estimates.time(first.work, home, home));
+            let largest_if_saturated = largest.filter(|_| shard.is_saturated());
+            shards.push(DraftShard { time, largest_if_saturated, partitions });
         }
         DraftPlan { shards, estimates }
     }
@@ -126,7 +147,7 @@ impl<'a> DraftPlan<'a> {
         sources.sort_by_key(|from| Reverse(self.shards[*from].time));
         let mut has_changed = false;
         for from in sources {
-            // A swap takes two handovers, so it is chosen only if no single move helps.
+            // A swap pauses two partitions, so it is chosen only if no single move helps.
             if self.shards[from].time > acceptable
                 && let Some(step) = self.best_move(from).or_else(|| self.best_swap(from))
             {
@@ -137,8 +158,9 @@ impl<'a> DraftPlan<'a> {
         has_changed
     }
 
-    /// The time up to which a shard gives nothing away: a little more than the mean, or half of
-    /// what the busiest shard has.
+    /// The time up to which a shard gives nothing away: a little more than the mean. If the busiest
+    /// shard has over twice that much, hardly anybody waits for the others, and half of its time is
+    /// good enough.
     fn acceptable_time(&self) -> u64 {
         let times = self.times_in_descending_order();
         let mean = times.iter().sum::<u64>() / times.len() as u64;
@@ -174,12 +196,12 @@ impl<'a> DraftPlan<'a> {
     }
 
     /// Of the steps that help, the one after which the busier of its two shards has the least to
-    /// do. Among equals, the other shard decides.
+    /// do. Of several such steps, it is the one that leaves least to the less busy shard.
     fn best_of(&self, steps: Vec<Step>) -> Option<Step> {
         let best = steps.into_iter().min_by_key(|step| self.peak_and_low_after(*step))?;
         let (peak, _) = self.peak_and_low_after(best);
-        let time = self.shards[best.from].time;
-        (peak < time - time / STEP_DIVISOR).then_some(best)
+        let giver = &self.shards[best.from];
+        (peak + giver.gain_min() < giver.time).then_some(best)
     }
 
     fn peak_and_low_after(&self, step: Step) -> (u64, u64) {
@@ -218,6 +240,13 @@ impl<'a> DraftPlan<'a> {
 }
 
 impl DraftShard {
+    /// A step must take more than this off the shard's time.
+    fn gain_min(&self) -> u64 {
+        let usual = self.time / STEP_DIVISOR;
+        // A shard can also be filled by thousands of partitions that are all small.
+        self.largest_if_saturated.map_or(usual, |largest| usual.min(largest / 2))
+    }
+
     /// Adds a partition, and keeps the order.
     fn insert(&mut self, partition: DraftPartition) {
         let position = self.partitions.partition_point(|other| other.work > partition.work);

@@ -1,7 +1,7 @@
 use ringlog_wire::Uuid;
 
 use super::setbacks::WAIT_MAX;
-use super::time::BUSY_PERCENT;
+use super::time::{BLAME_MEASUREMENTS, BUSY_PERCENT};
 use super::*;
 
 fn partition(index: usize) -> TopicPartition {
@@ -25,7 +25,7 @@ fn work_after_plan(shards: &[(u32, u64, &[u64])]) -> Vec<u64> {
     let mut totals = Vec::from_iter(measured.iter().map(|shard| shard.fixed + shard.movable()));
     let mut estimates = TimeEstimates::default();
     estimates.update(&measured);
-    for planned in plan_moves(&measured, &estimates) {
+    for planned in make_plan(&measured, &estimates).into_iter().flat_map(|plan| plan.moves) {
         let partitions = &measured[planned.from].partitions;
         let (_, work) = partitions.iter().find(|(name, _)| *name == planned.partition).unwrap();
         totals[planned.from] -= work;
@@ -164,7 +164,7 @@ fn two_plans_relieve_a_slow_core_and_nothing_moves_back() {
         node.run(2);
         assert_eq!(node.worst_served(), 100, "{shards} shards with {count} partitions");
         node.run(2);
-        assert_eq!(node.run(100), [0; 100], "{shards} shards with {count} partitions");
+        assert_eq!(node.run(80), [0; 80], "{shards} shards with {count} partitions");
     }
 }
 
@@ -177,6 +177,20 @@ fn a_partition_leaves_again_if_an_idle_core_turns_out_to_be_slow() {
 }
 
 #[test]
+fn a_partition_that_has_met_two_slow_cores_finds_a_fast_one_in_the_end() {
+    let mut node = Node::new(vec![200, 200, 1000, 1000], vec![(0, 400), (2, 400)]);
+    node.run(2 * BLAME_MEASUREMENTS as usize);
+    assert_eq!(node.worst_served(), 100);
+}
+
+#[test]
+fn a_shard_that_is_filled_by_small_partitions_gives_some_away() {
+    let mut node = Node::new(vec![10_000; 2], vec![(0, 20); 600]);
+    node.run(2);
+    assert_eq!(node.worst_served(), 100);
+}
+
+#[test]
 fn the_only_partition_of_a_slow_core_moves_to_an_idle_one() {
     let mut node = Node::new(vec![200, 1000, 1000], vec![(0, 400), (1, 400)]);
     assert_eq!(node.run(3), [1, 0, 0]);
@@ -185,25 +199,27 @@ fn the_only_partition_of_a_slow_core_moves_to_an_idle_one() {
 
 #[test]
 fn partitions_leave_a_busy_coordinator_whenever_they_begin_to_work() {
-    let mut node = Node::new(vec![1000; 4], vec![(0, 0), (1, 300), (2, 300)]);
+    let mut node = Node::new(vec![1000; 4], vec![(1, 300), (2, 300)]);
     node.fixed[0] = 5000;
     assert_eq!(node.run(3), [0; 3]);
-    node.partitions[0].1 = 50;
-    assert_eq!(node.run(3), [1, 0, 0]);
-    assert_eq!(node.worst_served(), 100);
+    for _ in 0..10 {
+        node.partitions.push((0, 10));
+        assert_eq!(node.run(2), [1, 0], "a rescue is no setback");
+        assert_eq!(node.worst_served(), 100);
+    }
 }
 
 #[test]
-fn a_partition_that_fills_every_core_moves_only_once() {
+fn a_partition_that_fills_every_core_seldom_moves() {
     let mut node = Node::new(vec![1000; 3], vec![(0, 2000), (1, 450)]);
-    let mut moves = 0;
-    for _ in 0..200 {
+    let mut moves = Vec::new();
+    for _ in 0..BLAME_MEASUREMENTS {
         // The other partition's work is cheaper than it is counted, so its core seems to be faster.
         let mut measured = node.measure();
         measured[1].partitions[0].1 *= 2;
-        moves += node.decide(measured);
+        moves.push(node.decide(measured));
     }
-    assert_eq!(moves, 1);
+    assert_eq!(moves.iter().sum::<usize>(), 1, "{moves:?}");
 }
 
 /// Four equally busy topics among 100 quiet ones, on random shards.
@@ -247,9 +263,8 @@ fn the_moves_on_shared_cores_die_down() {
                 plans.push(number);
             }
         }
-        // Noise lets some plans seem to help, and those are followed by another one at once.
         let late = plans.iter().filter(|number| **number >= 100).count();
-        assert!(late <= 2 * 500 / WAIT_MAX as usize, "{shards} shards: {plans:?}");
+        assert!(late <= 500_usize.div_ceil(WAIT_MAX as usize), "{shards} shards: {plans:?}");
     }
 }
 
@@ -313,6 +328,10 @@ fn a_gain_is_more_work_or_more_spare_time() {
         ([(100, 1000), (10, 100), (90, 900)], false, "another shard is as busy"),
         ([(97, 1000), (87, 700), (30, 350)], false, "noise"),
     ] {
-        assert_eq!(has_helped(&before.each_ref(), &shards(after).each_ref()), expected, "{case}");
+        assert_eq!(
+            are_better_off(&before.each_ref(), &shards(after).each_ref()),
+            expected,
+            "{case}"
+        );
     }
 }

@@ -13,26 +13,32 @@ use ringlog_ids::ShardId;
 use crate::TopicPartition;
 
 /// Below this share of its time, in percent, a shard's clock says only that the shard has room.
-/// Such a shard is assumed to manage twice its work.
+/// The estimates round its busy time up to this share.
 pub const HALF_IDLE_PERCENT: u32 = 50;
 /// A shard counts as busy from this share of its time on. Only a busy shard needs a plan.
 pub(super) const BUSY_PERCENT: u32 = 75;
-/// From this share on, a shard holds its clients up. It gets no new partitions, and `/health` may
-/// warn of it.
+/// From this share on, a shard holds its clients up. Newly created partitions avoid it, and
+/// `/health` may warn of it.
 pub const SATURATED_PERCENT: u32 = 90;
 /// Times are in millionths of a shard's time, so one percent has this many.
 pub(super) const TIME_PER_PERCENT: u64 = 10_000;
-/// A shard that has not been busy for this many measurements, or 15 minutes, is taken to be as fast
-/// as any other again. A shorter time would fill a slow core more often, and a longer one would
-/// waste a core that has recovered.
-const REMEMBERED_MAX: u32 = 90;
+/// For how many measurements a slow core is remembered, which makes 15 minutes. With fewer, it would
+/// be filled again more often. With more, a core that has recovered would stay unused.
+const SLOW_CORE_MEASUREMENTS: u32 = 90;
+/// For how many measurements the partitions get the blame after a move that has not helped. That
+/// must end, because the move may only have led from one slow core to another.
+pub(super) const BLAME_MEASUREMENTS: u32 = 60;
+
+const _: () =
+    assert!(BLAME_MEASUREMENTS < SLOW_CORE_MEASUREMENTS, "the next move tries a third core");
 
 /// What one shard has done in the last measurement. Work has any unit that is the same for all.
 #[derive(Clone, Debug, Default)]
 pub struct ShardWork {
     /// The share of its time in which the shard has had work, from 0 to 100.
     pub busy_percent: u32,
-    /// The work that cannot move, such as that of its connections and its coordinators.
+    /// The work that cannot move, such as that of its connections, its coordinators, and the
+    /// partitions that have to stay or are too small to be listed.
     pub fixed: u64,
     /// The partitions that can move, each with its work, busiest first.
     pub partitions: Vec<(TopicPartition, u64)>,
@@ -57,7 +63,7 @@ impl ShardWork {
         self.busy_percent >= SATURATED_PERCENT
     }
 
-    /// The time for one unit of work that this shard has proved.
+    /// The most time that one unit of work takes on this shard. A half idle shard may need less.
     fn unit_time(&self) -> f64 {
         let time = u64::from(self.busy_percent.max(HALF_IDLE_PERCENT)) * TIME_PER_PERCENT;
         time as f64 / self.total() as f64
@@ -68,7 +74,7 @@ impl ShardWork {
 ///
 /// If a shard needs more time for a unit of work than others do, its core may be slow, or its
 /// partitions may cost more than their counts say. No measurement can tell which. The estimates
-/// blame the core, until a move has [refuted](TimeEstimates::refute) that.
+/// blame the core, until a move [shows otherwise](TimeEstimates::blame_partitions).
 #[derive(Debug, Default)]
 pub(super) struct TimeEstimates {
     shards: Vec<ShardSpeed>,
@@ -80,12 +86,31 @@ struct ShardSpeed {
     /// The time that a plan assumes on this shard.
     unit_time: f64,
     /// The time when the shard was last saturated.
-    saturated_unit_time: Option<f64>,
+    when_saturated: RememberedTime,
     /// The time that the shard's partitions would need even on the fastest core, if a move has
     /// shown that.
-    inherent_unit_time: Option<f64>,
-    /// For how many measurements in a row the shard has not been busy.
-    calm_for: u32,
+    on_any_core: RememberedTime,
+}
+
+/// A time that is forgotten after some measurements.
+#[derive(Clone, Copy, Debug, Default)]
+struct RememberedTime {
+    time: f64,
+    measurements_left: u32,
+}
+
+impl RememberedTime {
+    fn new(time: f64, measurements: u32) -> RememberedTime {
+        RememberedTime { time, measurements_left: measurements }
+    }
+
+    fn get(self) -> Option<f64> {
+        (self.measurements_left > 0).then_some(self.time)
+    }
+
+    fn grow_older(&mut self) {
+        self.measurements_left = self.measurements_left.saturating_sub(1);
+    }
 }
 
 impl TimeEstimates {
@@ -94,18 +119,17 @@ impl TimeEstimates {
         self.shards.resize(measured.len(), ShardSpeed::default());
         let fastest = measured.iter().map(ShardWork::unit_time).fold(f64::INFINITY, f64::min);
         for (speed, work) in self.shards.iter_mut().zip(measured) {
-            speed.calm_for = if work.is_busy() { 0 } else { speed.calm_for.saturating_add(1) };
-            if speed.calm_for > REMEMBERED_MAX {
-                speed.saturated_unit_time = None;
-                speed.inherent_unit_time = None;
-            }
+            speed.when_saturated.grow_older();
+            speed.on_any_core.grow_older();
             if work.is_saturated() {
-                speed.saturated_unit_time = Some(work.unit_time());
+                speed.when_saturated =
+                    RememberedTime::new(work.unit_time(), SLOW_CORE_MEASUREMENTS);
             }
             speed.unit_time = if work.busy_percent >= HALF_IDLE_PERCENT {
                 work.unit_time()
-            } else if let Some(remembered) = speed.saturated_unit_time {
-                // A slow core that has been relieved must not be filled again.
+            } else if let Some(remembered) = speed.when_saturated.get() {
+                // A slow core that has been relieved must not be filled again. But if it does more
+                // work now than it did then, it has recovered.
                 remembered.clamp(fastest, work.unit_time())
             } else {
                 // Nothing says that this shard is slower than any other.
@@ -114,12 +138,13 @@ impl TimeEstimates {
         }
     }
 
-    /// A move from the shard `from` to the shard `to` has not helped. So the core was not to blame,
-    /// and the work costs at least as much everywhere as it has cost `before` the move. Without
-    /// this rule, a partition that fills every core would go from one to the next for ever.
-    pub fn refute(&mut self, before: &[ShardWork], from: ShardId, to: ShardId) {
+    /// A move from the shard `from` to the shard `to` has not helped, so the core was not to blame.
+    /// For a while, the partitions of both shards are assumed to cost everywhere what they have cost
+    /// on `from`. Otherwise a partition that fills every core would keep going from one to the next.
+    pub fn blame_partitions(&mut self, before: &[ShardWork], from: ShardId, to: ShardId) {
         for shard in [from, to] {
-            self.shards[shard].inherent_unit_time = Some(before[from].unit_time());
+            self.shards[shard].on_any_core =
+                RememberedTime::new(before[from].unit_time(), BLAME_MEASUREMENTS);
         }
     }
 
@@ -127,7 +152,7 @@ impl TimeEstimates {
     pub fn time(&self, work: u64, home: ShardId, on: ShardId) -> u64 {
         let home = &self.shards[home];
         // The work may have become cheaper since the move that has shown its cost.
-        let at_least = home.inherent_unit_time.map_or(0.0, |time| time.min(home.unit_time));
+        let at_least = home.on_any_core.get().map_or(0.0, |time| time.min(home.unit_time));
         (work as f64 * self.shards[on].unit_time.max(at_least)).round() as u64
     }
 }

@@ -150,6 +150,11 @@ impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
         self.damaged.values().map(|damage| &*damage.key)
     }
 
+    /// Whether one of the [damaged](Self::damaged) objects belongs to this partition.
+    pub fn has_damage(&self, partition: TopicPartition) -> bool {
+        self.damaged.keys().any(|id| id.topic_partition == partition)
+    }
+
     /// Forgets the damage that lies below the log start offset of its partition.
     pub fn forget_damage_below(&mut self, log_start: impl Fn(TopicPartition) -> i64) {
         self.damaged.retain(|id, damage| damage.end_offset > log_start(id.topic_partition));
