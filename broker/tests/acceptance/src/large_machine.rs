@@ -6,6 +6,7 @@
 mod balance;
 mod crossing;
 mod disks;
+mod full_shards;
 mod many_partitions;
 mod slow_partitions;
 
@@ -29,10 +30,10 @@ use crate::promises::Promises;
 /// The options of `cargo acceptance large-machine`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Parts to run. Those for disks and for slow partitions need root
+    /// Parts to run. All but crossing, many-partitions, skew and pair need root
     #[arg(long, value_delimiter = ',')]
     #[arg(default_value = "crossing,throttled-disks,frozen-disk,slow-partitions,many-partitions,\
-        skew,pair")]
+        skew,pair,slow-core,busy-coordinator,common-quota,full-volume")]
     parts: Vec<Part>,
     /// The numbers of shards in the part crossing. Each shard may take 64 MiB of memory
     #[arg(long, value_delimiter = ',', default_value = "2,8,32,64")]
@@ -65,6 +66,14 @@ enum Part {
     Skew,
     /// Let the broker separate two busy zstd partitions that begin on the same shard
     Pair,
+    /// Give one of four shards a third of the others' speed
+    SlowCore,
+    /// Fill one of four shards with the offset commits of one group
+    BusyCoordinator,
+    /// Count the moves of eight shards that share a CPU quota which is too small
+    CommonQuota,
+    /// Count the moves on a volume that is too slow
+    FullVolume,
 }
 
 /// Runs the parts. Returns an error if a check failed.
@@ -72,7 +81,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     if arguments.parts.contains(&Part::SlowPartitions) {
         Kafka::fetch(workspace)?;
     }
-    let with_root = [Part::ThrottledDisks, Part::FrozenDisk, Part::SlowPartitions];
+    let with_root =
+        [Part::ThrottledDisks, Part::FrozenDisk, Part::SlowPartitions, Part::FullVolume];
     if arguments.parts.iter().any(|part| with_root.contains(part)) {
         sandbox::enter(Vec::new())?;
     }
@@ -91,6 +101,10 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
                 balance::spread(workspace, *shards, rest, &mut promises)
             }),
             Part::Pair => balance::separate(workspace, &mut promises),
+            Part::SlowCore => full_shards::slow_core(workspace, &mut promises),
+            Part::BusyCoordinator => full_shards::busy_coordinator(workspace, &mut promises),
+            Part::CommonQuota => full_shards::common_quota(workspace, &mut promises),
+            Part::FullVolume => full_shards::full_volume(workspace, &mut promises),
             Part::FrozenDisk => disks::freeze(workspace, &mut promises),
         };
         outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;

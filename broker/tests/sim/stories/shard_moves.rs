@@ -15,8 +15,9 @@ use ringlog_wire::batch::end_offset;
 
 use super::health::{assert_logged, broker_snapshot, tell_with_log};
 use super::records::{ALL, of_producer, record};
-use super::{POLL, Setup, Story, WAIT_MAX, seconds, tell, tell_with_own};
+use super::{POLL, Setup, Story, WAIT_MAX, bucket, seconds, tell, tell_with_own};
 use crate::clients::requests::{fetch_request, produce_request};
+use crate::tier::bucket::Mishap;
 
 const CLUSTER: Setup = Setup { shards: 3, ..Setup::DEFAULT };
 const ALONE: Setup = Setup { brokers: 1, ..CLUSTER };
@@ -264,5 +265,28 @@ fn a_move_does_not_restart_the_timer_of_flush_ms() {
         let before = flushes().await;
         sim::sleep(due + seconds(1) / 2 - sim::elapsed()).await;
         assert!(flushes().await > before);
+    });
+}
+
+#[test]
+fn uploads_go_on_while_their_partition_moves() {
+    let setup = Setup { shards: 3, ..bucket::ONE };
+    tell_with_own(setup, async |story| {
+        story.create_tiered(&[1], &[bucket::FREE_AT_ONCE]).await;
+        // The answers are slow, so they arrive at shards that the log has left.
+        story.bucket().disturb(seconds(1000), |_, _| Some(Mishap::SlowResponse));
+        let values = ["a", "b", "c", "d", "e", "f"];
+        story.append(&values).await;
+        let began = sim::elapsed();
+        let mut shard = 0;
+        while story.local_start(1) < 5 {
+            assert!(sim::elapsed() < began + seconds(600), "the uploads have stopped");
+            shard = (shard + sim::random().pick(&[1, 2])) % 3;
+            story.move_to_shard(1, bucket::TOPIC, shard).await;
+            sim::sleep(Duration::from_millis(sim::random().pick(&[0, 1, 100, 1100]))).await;
+        }
+        let [moves, failed] = story.shard_moves(1).await;
+        assert!(moves >= 10 && failed == 0, "{moves} moves, and {failed} were given up");
+        assert_eq!(story.consume(bucket::TOPIC, 0).await, values);
     });
 }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use ringlog_testkit::{Failure, process};
 
 use super::cable::{self, PeerNetwork};
+use super::harness::require;
 
 /// The environment variable that names a suite's original network namespace, set when it leaves.
 const OUTER_NAMESPACE: &str = "PERF_OUTER_NAMESPACE";
@@ -150,8 +151,31 @@ impl Drop for Held {
 
 /// Limits a process to 5 ms of CPU time in every 200 ms, as a container's quota does.
 pub fn starve(pid: u32) -> Result<Held, Failure> {
-    let version_1 = "echo 200000 >$0/cpu.cfs_period_us && echo 5000 >$0/cpu.cfs_quota_us";
-    confine(pid, "cpu", version_1, "echo 5000 200000 >$0/cpu.max")
+    limit_cpu(pid, Duration::from_millis(5), Duration::from_millis(200))
+}
+
+/// Limits a process to a `quota` of CPU time in every `period`.
+pub fn limit_cpu(pid: u32, quota: Duration, period: Duration) -> Result<Held, Failure> {
+    let version_2 = format!("echo {} {} >$0/cpu.max", quota.as_micros(), period.as_micros());
+    confine(pid, "cpu", &set_cpu_quota(quota, period), &version_2)
+}
+
+/// Like [`limit_cpu`], for one thread. That needs version 1 of control groups.
+pub fn limit_thread(thread: u32, quota: Duration, period: Duration) -> Result<Held, Failure> {
+    let root = Path::new("/sys/fs/cgroup/cpu");
+    require(root.join("tasks").exists(), "a thread's own CPU limit needs cgroup v1")?;
+    Held::begin(
+        &format!("mkdir $0 && {} && echo {thread} >$0/tasks", set_cpu_quota(quota, period)),
+        // Threads that the limited one has started are in its group too.
+        "for task in $(cat $0/tasks); do echo $task 2>/dev/null >$0/../tasks; done; rmdir $0",
+        &root.join(format!("ringlog-perf-{thread}")),
+    )
+}
+
+/// The script that sets the CPU limit of the group `$0`, in version 1 of control groups.
+fn set_cpu_quota(quota: Duration, period: Duration) -> String {
+    let (quota, period) = (quota.as_micros(), period.as_micros());
+    format!("echo {period} >$0/cpu.cfs_period_us && echo {quota} >$0/cpu.cfs_quota_us")
 }
 
 /// Limits the rate at which a process writes to each of the disks.

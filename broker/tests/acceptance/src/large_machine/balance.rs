@@ -23,7 +23,7 @@ use crate::shard_moves::ask_for_shard;
 /// The time that the broker gets to balance its shards.
 const SETTLING: Duration = Duration::from_secs(120);
 /// The load must not fill the disk.
-const RETENTION: &[&str] = &[
+pub const RETENTION: &[&str] = &[
     "log.retention.bytes=16000000",
     "log.segment.bytes=16000000",
     "log.segment.delete.delay.ms=0",
@@ -32,14 +32,19 @@ const RETENTION: &[&str] = &[
 ];
 /// The load generator takes the first four topics, in the order of their names.
 const BUSY_TOPICS: [&str; 4] = ["skewed-0", "skewed-1", "skewed-10", "skewed-100"];
-const MOVES: &str = "ringlog_shard_moves_total";
+pub const MOVES: &str = "ringlog_shard_moves_total";
 
-fn start(workspace: &Workspace, folder: &TemporaryFolder, shards: u16) -> Result<Broker, Failure> {
+/// Starts a broker that keeps only its newest records.
+pub fn start(
+    workspace: &Workspace,
+    folder: &TemporaryFolder,
+    shards: u16,
+) -> Result<Broker, Failure> {
     Broker::start_with(workspace, folder.path(), shards, &[folder.path().join("data")], RETENTION)
 }
 
 /// Starts the load generator with these `arguments`.
-fn run(workspace: &Workspace, broker: SocketAddr, arguments: &str) -> Result<Running, Failure> {
+pub fn run(workspace: &Workspace, broker: SocketAddr, arguments: &str) -> Result<Running, Failure> {
     let mut command = tethered("");
     command.arg(workspace.binaries().join("ringlog-loadgen")).arg("run");
     Running::start(command.args(words(arguments)).args(["--bootstrap", &broker.to_string()]))
