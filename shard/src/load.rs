@@ -13,8 +13,8 @@ const WINDOW: Duration = Duration::from_millis(500);
 /// Loads are compared in steps of this many percent, so that noise does not decide. A connection
 /// that is newer than the measurement is assumed to add one step, which spreads a burst.
 const STEP_PERCENT: u32 = 10;
-/// A shard that needs this long to begin a turn was kept from its core. A shorter delay is the usual
-/// cost of a wake-up, which a shard pays less often the more it has to do.
+/// A shard that needs this long to begin a turn was kept from its core. A shorter delay is the
+/// usual cost of a wake-up, which a shard pays less often the more it has to do.
 const STALL_MIN: Duration = Duration::from_millis(2);
 
 /// What a shard tells the others about its load.

@@ -164,7 +164,8 @@ impl RunningPlan {
         let moves = &self.plan.moves;
         let has_helped = match self.plan.goal {
             PlanGoal::RelieveShard => {
-                // On a large node, the noise of the other shards would hide what the plan has gained.
+                // On a large node, the noise of the other shards would hide what the plan has
+                // gained.
                 let ends = moves.iter().flat_map(|planned| [planned.from, planned.to]);
                 let shards = BTreeSet::from_iter(ends);
                 let before = Vec::from_iter(shards.iter().map(|shard| &self.before[*shard]));

@@ -234,8 +234,8 @@ impl Components {
         ShardWork { busy_percent: measurement.busy_percent, fixed, partitions }
     }
 
-    /// Once a second: samples how busy the shard is. Shard 0 also has a plan made, if every shard has
-    /// a new measurement.
+    /// Once a second: samples how busy the shard is. Shard 0 also has a plan made, if every shard
+    /// has a new measurement.
     pub fn balance_shards(&mut self, cx: &mut Context<'_>) {
         self.balancer.busy_percent_sum += cx.reactor.busy_percent(cx.metadata.shard);
         self.balancer.busy_samples += 1;

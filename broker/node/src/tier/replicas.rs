@@ -1,8 +1,8 @@
 //! Runs the [`TieringState`] of each tiered replica of a shard: it sends their requests to the
 //! bucket, and reads the parts of their uploads in the background.
 //!
-//! A replica can move to another shard while its jobs run. Each job ends on the shard that has begun
-//! it, and counts against that shard's limits. Its result then follows the replica.
+//! A replica can move to another shard while its jobs run. Each job ends on the shard that has
+//! begun it, and counts against that shard's limits. Its result then follows the replica.
 //!
 //! Invariant: the requests in flight and the parts in memory are bounded, however many partitions
 //! the shard has. No client's write waits for any of them.

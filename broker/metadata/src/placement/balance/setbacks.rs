@@ -1,5 +1,5 @@
-//! Remembers the *setbacks*, which are the plans that have failed or have not helped, and the shards
-//! that were busy then.
+//! Remembers the *setbacks*, which are the plans that have failed or have not helped, and the
+//! shards that were busy then.
 //!
 //! A setback says something about those shards only. If another shard becomes saturated, the node
 //! has a new problem, which does not have to wait.

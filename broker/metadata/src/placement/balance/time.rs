@@ -22,8 +22,8 @@ pub(super) const BUSY_PERCENT: u32 = 75;
 pub const SATURATED_PERCENT: u32 = 90;
 /// Times are in millionths of a shard's time, so one percent has this many.
 pub(super) const TIME_PER_PERCENT: u64 = 10_000;
-/// For how many measurements a slow core is remembered, which makes 15 minutes. With fewer, it would
-/// be filled again more often. With more, a core that has recovered would stay unused.
+/// For how many measurements a slow core is remembered, which makes 15 minutes. With fewer, it
+/// would be filled again more often. With more, a core that has recovered would stay unused.
 const SLOW_CORE_MEASUREMENTS: u32 = 90;
 /// For how many measurements the partitions get the blame after a move that has not helped. That
 /// must end, because the move may only have led from one slow core to another.
@@ -139,8 +139,9 @@ impl TimeEstimates {
     }
 
     /// A move from the shard `from` to the shard `to` has not helped, so the core was not to blame.
-    /// For a while, the partitions of both shards are assumed to cost everywhere what they have cost
-    /// on `from`. Otherwise a partition that fills every core would keep going from one to the next.
+    /// For a while, the partitions of both shards are assumed to cost everywhere what they have
+    /// cost on `from`. Otherwise a partition that fills every core would keep going from one to the
+    /// next.
     pub fn blame_partitions(&mut self, before: &[ShardWork], from: ShardId, to: ShardId) {
         for shard in [from, to] {
             self.shards[shard].on_any_core =

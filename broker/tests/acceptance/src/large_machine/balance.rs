@@ -23,7 +23,7 @@ use crate::shard_moves::ask_for_shard;
 /// The time that the broker gets to balance its shards.
 const SETTLING: Duration = Duration::from_secs(120);
 /// The load must not fill the disk.
-pub const RETENTION: &[&str] = &[
+const RETENTION: &[&str] = &[
     "log.retention.bytes=16000000",
     "log.segment.bytes=16000000",
     "log.segment.delete.delay.ms=0",

@@ -18,7 +18,7 @@ use ringlog_testkit::{Failure, TemporaryFolder, eventually, http};
 use ringlog_wire::api::offset_commit::OffsetCommitResponse;
 
 use super::Broker;
-use super::balance::{MOVES, RETENTION, run};
+use super::balance::{MOVES, run};
 use crate::cluster::harness::require;
 use crate::cluster::sandbox::{self, Disk, Held};
 use crate::connection::{Connection, OFFSET_COMMIT};
@@ -63,8 +63,8 @@ impl LoadedBroker {
         let rate = RATE * PRODUCERS as f64;
         let arguments = format!(
             "--topic load --topics {PRODUCERS} --partitions 1 --per-topic --producers 1 --rate \
-             {rate} --message-bytes 1000 --batch-messages 20 --compression gzip --duration 1h --timeout 1h \
-             --keep-free 0"
+             {rate} --message-bytes 1000 --batch-messages 20 --compression gzip --duration 1h \
+             --timeout 1h --keep-free 0"
         );
         let loaded = LoadedBroker { _load: run(workspace, address, &arguments)?, broker, shards };
         loaded.place(|producer| producer % usize::from(shards))?;
@@ -255,11 +255,13 @@ pub fn full_volume(workspace: &Workspace, promises: &mut Promises) -> Result<(),
     let folder = TemporaryFolder::new(workspace.work(), "full-volume")?;
     let disks = [Disk::mount(&folder.path().join("disk"), 8 << 30)?];
     let log_dirs = [folder.path().join("disk/data")];
-    let broker = Broker::start_with(workspace, folder.path(), 4, &log_dirs, RETENTION)?;
+    let broker = Broker::start(workspace, folder.path(), 4, &log_dirs)?;
     let loaded = LoadedBroker::new(workspace, broker, 4)?;
     loaded.place(|_| 1)?;
-    let _throttled = sandbox::throttle_writes(loaded.broker.server.id(), &disks, 3_000_000)?;
-    // With its own quota, the shard is busy enough to give partitions away.
+    let _throttled = sandbox::throttle_writes(loaded.broker.server.id(), &disks, 5_000_000)?;
+    let flood = "--partitions 12 --message-bytes 1000 --duration 1h --timeout 1h --keep-free 0";
+    let _flood = run(workspace, loaded.broker.server.address, flood)?;
+    // With a quota of its own, the shard is busy enough to give partitions away.
     let _limits = loaded.limit_shards(|_| TIGHT_QUOTA)?;
     loaded.check_rest(promises)
 }
