@@ -84,6 +84,8 @@ struct DraftShard {
     time: u64,
     /// On a saturated shard: the time of its largest partition at the beginning.
     largest_if_saturated: Option<u64>,
+    /// Whether the shard is busy for a reason that its estimated time does not show.
+    has_hidden_load: bool,
     /// The partition with the most work comes first.
     partitions: Vec<DraftPartition>,
 }
@@ -118,7 +120,8 @@ impl<'a> DraftPlan<'a> {
             }
             let largest = partitions.first().map(|first| estimates.time(first.work, home, home));
             let largest_if_saturated = largest.filter(|_| shard.is_saturated());
-            shards.push(DraftShard { time, largest_if_saturated, partitions });
+            let has_hidden_load = shard.is_busy() && time < BUSY_TIME;
+            shards.push(DraftShard { time, largest_if_saturated, has_hidden_load, partitions });
         }
         DraftPlan { shards, estimates }
     }
@@ -170,7 +173,9 @@ impl<'a> DraftPlan<'a> {
     /// The shards that have less to do than the shard `from`.
     fn targets(&self, from: ShardId) -> impl Iterator<Item = ShardId> {
         let time = self.shards[from].time;
-        ShardId::all(self.shards.len()).filter(move |to| self.shards[*to].time < time)
+        ShardId::enumerate(&self.shards)
+            .filter(move |(_, shard)| shard.time < time && !shard.has_hidden_load)
+            .map(|(to, _)| to)
     }
 
     fn best_move(&self, from: ShardId) -> Option<Step> {

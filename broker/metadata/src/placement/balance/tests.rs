@@ -19,11 +19,12 @@ fn measurement(shards: &[(u32, u64, &[u64])]) -> Vec<ShardWork> {
     measured
 }
 
-/// The work that each shard has after the first plan for a measurement.
+/// The work that each shard has after the first plan for a load that lasts.
 fn work_after_plan(shards: &[(u32, u64, &[u64])]) -> Vec<u64> {
     let measured = measurement(shards);
     let mut totals = Vec::from_iter(measured.iter().map(|shard| shard.fixed + shard.movable()));
     let mut estimates = TimeEstimates::default();
+    estimates.update(&measured);
     estimates.update(&measured);
     for planned in make_plan(&measured, &estimates).into_iter().flat_map(|plan| plan.moves) {
         let partitions = &measured[planned.from].partitions;
@@ -155,13 +156,13 @@ fn even_load(shards: usize, count: usize) -> Vec<(usize, u64)> {
 }
 
 #[test]
-fn two_plans_relieve_a_slow_core_and_nothing_moves_back() {
+fn a_slow_core_is_relieved_within_a_minute_and_nothing_moves_back() {
     for (shards, count) in [(4, 6), (4, 2), (4, 60), (32, 6), (64, 3)] {
         let mut node = Node::new(vec![1000; shards], even_load(shards, count));
         node.capacities[1] = 333;
         node.noise_percent = 3;
         assert_eq!(node.worst_served(), 55);
-        node.run(2);
+        node.run(3);
         assert_eq!(node.worst_served(), 100, "{shards} shards with {count} partitions");
         node.run(2);
         assert_eq!(node.run(80), [0; 80], "{shards} shards with {count} partitions");
@@ -193,7 +194,7 @@ fn a_shard_that_is_filled_by_small_partitions_gives_some_away() {
 #[test]
 fn the_only_partition_of_a_slow_core_moves_to_an_idle_one() {
     let mut node = Node::new(vec![200, 1000, 1000], vec![(0, 400), (1, 400)]);
-    assert_eq!(node.run(3), [1, 0, 0]);
+    assert_eq!(node.run(3), [0, 1, 0]);
     assert_eq!(node.worst_served(), 100);
 }
 
@@ -265,6 +266,19 @@ fn the_moves_on_shared_cores_die_down() {
         }
         let late = plans.iter().filter(|number| **number >= 100).count();
         assert!(late <= 500_usize.div_ceil(WAIT_MAX as usize), "{shards} shards: {plans:?}");
+    }
+}
+
+#[test]
+fn a_clock_that_varies_by_chance_moves_nothing_unless_a_shard_stays_saturated() {
+    let mut node = Node::new(vec![1000; 32], even_load(32, 6));
+    for number in 0..100 {
+        let mut measured = node.measure();
+        for shard in &mut measured {
+            shard.busy_percent = node.random.u32(30..SATURATED_PERCENT);
+        }
+        measured[number % 32].busy_percent = 100;
+        assert_eq!(node.decide(measured), 0);
     }
 }
 

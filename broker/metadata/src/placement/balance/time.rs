@@ -2,11 +2,14 @@
 //!
 //! A measurement has two figures for each shard, and neither is enough by itself:
 //! - The *busy time* says whether a shard is full, whatever the reason. But it cannot be told apart
-//!   by partitions, and it overstates a light load, because a shard then works in small batches.
+//!   by partitions. It overstates a light load, because a shard then works in small batches, and it
+//!   varies by chance where shards share their cores.
 //! - The counted *work* can be told apart. But a full shard completes less work, so a slow core
 //!   seems to have room.
 //!
-//! So the clock says how full a shard is, and the counts divide that time among its partitions.
+//! So the clock says which shard is full, and the counts divide its time among its partitions. A
+//! shard counts as full when it is saturated in two measurements in a row. The shards that have not
+//! been full are taken to be equally fast, so the counts alone compare them.
 
 use ringlog_ids::ShardId;
 
@@ -85,8 +88,10 @@ pub(super) struct TimeEstimates {
 struct ShardSpeed {
     /// The time that a plan assumes on this shard.
     unit_time: f64,
-    /// The time when the shard was last saturated.
-    when_saturated: RememberedTime,
+    /// Whether the shard was saturated in the last measurement.
+    was_saturated: bool,
+    /// The time when the shard was last full.
+    when_full: RememberedTime,
     /// The time that the shard's partitions would need even on the fastest core, if a move has
     /// shown that.
     on_any_core: RememberedTime,
@@ -119,21 +124,17 @@ impl TimeEstimates {
         self.shards.resize(measured.len(), ShardSpeed::default());
         let fastest = measured.iter().map(ShardWork::unit_time).fold(f64::INFINITY, f64::min);
         for (speed, work) in self.shards.iter_mut().zip(measured) {
-            speed.when_saturated.grow_older();
+            speed.when_full.grow_older();
             speed.on_any_core.grow_older();
-            if work.is_saturated() {
-                speed.when_saturated =
-                    RememberedTime::new(work.unit_time(), SLOW_CORE_MEASUREMENTS);
+            if work.is_saturated() && speed.was_saturated {
+                speed.when_full = RememberedTime::new(work.unit_time(), SLOW_CORE_MEASUREMENTS);
             }
-            speed.unit_time = if work.busy_percent >= HALF_IDLE_PERCENT {
-                work.unit_time()
-            } else if let Some(remembered) = speed.when_saturated.get() {
-                // A slow core that has been relieved must not be filled again. But if it does more
-                // work now than it did then, it has recovered.
-                remembered.clamp(fastest, work.unit_time())
-            } else {
-                // Nothing says that this shard is slower than any other.
-                fastest
+            speed.was_saturated = work.is_saturated();
+            speed.unit_time = match speed.when_full.get() {
+                // This also keeps a slow core from being filled again after it has been relieved.
+                // But if it does more work now than it did then, it has recovered.
+                Some(remembered) => remembered.clamp(fastest, work.unit_time()),
+                None => fastest,
             };
         }
     }
