@@ -76,9 +76,9 @@ use self::steps::run_steps;
 /// File descriptors that are neither connections' nor segments': those of the console, the schema
 /// registry, the membership and controller threads, and the files that helpers open for a moment.
 const DESCRIPTORS_FIXED: u64 = 104;
-/// The descriptors reserved for each shard: its rings, journals and wake-up descriptors. Each
-/// listener adds one, and each further log directory four.
-const DESCRIPTORS_PER_SHARD: u64 = 19;
+/// The descriptors reserved for each shard: its rings, journals and wake-up descriptors, and the
+/// files of its reads. Each listener adds one, and each further log directory six.
+const DESCRIPTORS_PER_SHARD: u64 = 21;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -303,7 +303,7 @@ fn connection_limits(config: &Config) -> connections::ConnectionLimits {
     let wanted = config.defaults.max_connections as u64;
     let files = probe::raise_open_files();
     let per_shard =
-        DESCRIPTORS_PER_SHARD + (config.listeners.len() + 4 * (config.log_dirs.len() - 1)) as u64;
+        DESCRIPTORS_PER_SHARD + (config.listeners.len() + 6 * (config.log_dirs.len() - 1)) as u64;
     let fixed = DESCRIPTORS_FIXED + config.tier.descriptors() + per_shard * config.shards as u64;
     let http = |files| ringlog_console::connections_max(files) as u64;
     let available = files.saturating_sub(fixed + http(files)).max(files / 2);

@@ -42,17 +42,23 @@ pub enum JobQueue {
     PageCache,
     /// Writes from the page cache to the device, which take as long as the device's queue.
     WriteBack,
+    /// Opens or reads one file, and so waits for nothing but that file.
+    FileRead,
+    /// Reads what the page cache is known to have, and so never waits for the device.
+    CachedRead,
 }
 
 impl JobQueue {
     /// All queues, in the order of their numbers.
-    pub(crate) const ALL: [JobQueue; 6] = [
+    pub(crate) const ALL: [JobQueue; 8] = [
         JobQueue::Ordered,
         JobQueue::Unordered,
         JobQueue::Background,
         JobQueue::Urgent,
         JobQueue::PageCache,
         JobQueue::WriteBack,
+        JobQueue::FileRead,
+        JobQueue::CachedRead,
     ];
 
     pub(crate) fn is_ordered(self) -> bool {

@@ -274,6 +274,8 @@ fn start_helpers(config: &ShardConfig) -> io::Result<Vec<JobRunners>> {
             ThreadPool::start("ringlog-urgent", config.unordered_helpers.max(1), || {})?,
             ThreadPool::start("ringlog-cache", config.shards.max(4), || {})?,
             ThreadPool::start("ringlog-store", config.unordered_helpers.max(1), || {})?,
+            ThreadPool::start("ringlog-read", config.shards, || {})?,
+            ThreadPool::start("ringlog-cached", config.shards, || {})?,
         ]);
     }
     let for_tls = ThreadPool::start("ringlog-tls", config.shards, run_in_background)?;

@@ -175,6 +175,12 @@ impl Disk {
         (runs, runs + self.random.latency(50))
     }
 
+    /// When a read from the page cache takes place, and when it ends. No fault delays it.
+    pub(super) fn cached_read_times(&mut self) -> (u64, u64) {
+        let runs = NOW.get() + self.random.latency(50);
+        (runs, runs + self.random.latency(50))
+    }
+
     /// Takes the blocks in a range of a file out of the dirty ones, and returns their number.
     fn clean(&mut self, file: OpenFile, range: Range<u64>) -> usize {
         let Range { start, end } = blocks(range);

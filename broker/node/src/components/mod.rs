@@ -580,14 +580,14 @@ impl Components {
                 cx.end_ticket(ticket, bytes);
                 self.completed(cx, *result);
             }
-            JobCompletion::Read(read, result) => {
-                self.disk.reader.blocking_read_done(cx, read, result);
+            JobCompletion::Read(read, queue, result) => {
+                self.disk.reader.blocking_read_done(cx, read, queue, result);
                 while let Some(read) = self.disk.reader.next_search() {
                     self.search(cx, read);
                 }
             }
-            JobCompletion::AbortedIndex { entry_ref, log_key, search, plan, bytes } => {
-                self.fetches.on_index_read(cx, entry_ref, log_key, search, plan, bytes);
+            JobCompletion::AbortedIndex { entry_ref, log_key, search, plan, queue, bytes } => {
+                self.fetches.on_index_read(cx, entry_ref, log_key, (search, plan), queue, bytes);
             }
             JobCompletion::Bucket(job) => self.tier.upkeep.job_done(cx, job),
             JobCompletion::Backup(job) => self.tier.backups.job_done(cx, &self.coordinators, job),

@@ -24,7 +24,7 @@ use crate::context::disk::{DiskWork, QueuedIo};
 use crate::context::{Context, caches};
 use crate::disk::corruption::LoggedCorruptions;
 use crate::files::read::{
-    BlockingRead, ColdRead, READ_BYTES_MAX, ReadPurpose, ReadRecipient, within_a_read,
+    BlockingRead, ColdRead, READ_BYTES_MAX, ReadPurpose, ReadQueue, ReadRecipient, within_a_read,
 };
 use crate::files::read_cache::{SegmentKey, SegmentOffset};
 use crate::files::segment_file::open_segment;
@@ -98,7 +98,7 @@ impl DiskReader {
             let id = plan.file;
             let job =
                 move || BlockingRead::File(id, open_segment(&data, &path, io, FileOpenMode::Read));
-            return read_blocking(cx, read, job);
+            return read_blocking(cx, read, JobQueue::FileRead, job);
         };
         if !has_turn {
             return cx.disk.dirs[replica.dir].scheduler.push(
@@ -160,7 +160,7 @@ impl DiskReader {
             let both = read(&plan.index).and_then(|index| Ok((index, read(&plan.timeindex)?)));
             BlockingRead::Index(plan.file, both)
         };
-        read_blocking(cx, read, job);
+        read_blocking(cx, read, JobQueue::FileRead, job);
     }
 
     /// Reads through the page cache, on the helper thread. That is for a batch that is larger than
@@ -177,6 +177,8 @@ impl DiskReader {
         let path = replica.partition.log.dir().join(&plan.path);
         let data = cx.log_dir(read.log_key).data.clone();
         let charge = cx.account.charge(MemoryCategory::LargeReads, plan.bytes);
+        let is_cached = is_in_backlog(cx, read.log_key, &plan);
+        let queue = if is_cached { JobQueue::CachedRead } else { JobQueue::FileRead };
         let job = move || {
             let mut bytes = vec![0; plan.bytes];
             let result = data.read_at(&path, plan.at, &mut bytes).map(|count| {
@@ -185,7 +187,7 @@ impl DiskReader {
             });
             BlockingRead::Large(plan, result, charge)
         };
-        read_blocking(cx, read, job);
+        read_blocking(cx, read, queue, job);
     }
 
     /// A step on the helper thread has ended.
@@ -193,6 +195,7 @@ impl DiskReader {
         &mut self,
         cx: &mut Context<'_>,
         read: ColdRead,
+        queue: ReadQueue,
         result: BlockingRead,
     ) {
         if let BlockingRead::Searched(found) = result {
@@ -209,11 +212,13 @@ impl DiskReader {
             _ if replica.partition.log.is_failed() => {
                 end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
             }
+            _ if queue.has_raced(&replica.partition.log) => self.read_again(cx, read),
             // Do not cache the handle of a deleted segment: it would keep the space allocated.
             BlockingRead::File(id, Ok(_)) if replica.partition.log.is_retired(id) => {
                 self.read_again(cx, read);
             }
             BlockingRead::File(id, Ok(file)) => {
+                cx.reserve_descriptors(cx.logs.len());
                 cx.disk.handles.keep_reader(
                     cx.reactor.now(),
                     SegmentKey { log_key: read.log_key, file: id },
@@ -366,14 +371,16 @@ fn read_handle(cx: &Context<'_>, log_key: LogKey, id: FileId) -> Option<File> {
     writing.or(cx.disk.handles.reader(SegmentKey { log_key, file: id })).cloned()
 }
 
+/// Runs a step of a read whose log is in the table, on the `preferred` helpers if that is safe.
 fn read_blocking(
     cx: &mut Context<'_>,
     read: ColdRead,
+    preferred: JobQueue,
     job: impl FnOnce() -> BlockingRead + Send + 'static,
 ) {
-    cx.spawn(cx.logs.dir_of(read.log_key), JobQueue::Ordered, move || {
-        JobCompletion::Read(read, job())
-    });
+    let replica = cx.logs.get(read.log_key).expect("the caller has looked the log up");
+    let queue = ReadQueue::choose(&replica.partition.log, preferred);
+    cx.spawn(replica.dir, queue.0, move || JobCompletion::Read(read, queue, job()));
 }
 
 fn end_read(cx: &mut Context<'_>, purpose: ReadPurpose, slices: Result<Vec<Slice>, ErrorCode>) {

@@ -4,14 +4,16 @@ use std::io;
 
 use ringlog_partition::replica::pusher::LinkId;
 use ringlog_partition::slab::{FetchKey, LogKey, OffsetLookupKey};
+use ringlog_shard::JobQueue;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::fs::File;
-use ringlog_storage::{DiskReadPlan, FileId, ReadPlan, TimestampAndOffset};
+use ringlog_storage::{DiskReadPlan, FileId, Log, ReadPlan, TimestampAndOffset};
 use ringlog_wire::batch::BatchError;
 use ringlog_wire::link::StreamId;
 
 use crate::files::read_cache::{SegmentKey, SegmentOffset};
 use crate::memory::account::MemoryCharge;
+use crate::memory::pool::LogMemory;
 
 /// Read buffers, including those of the read cache, may use 1/2 of the pool. So clients that fetch
 /// a lot and never read their responses cannot block producers, and the records that were written
@@ -128,6 +130,27 @@ impl ReadRecipient {
             ReadRecipient::Request(read) => read.start(),
             ReadRecipient::Ahead(start, _) => Some(*start),
         }
+    }
+}
+
+/// Where a helper thread reads a log's file by its name.
+///
+/// The cleaner and a repair give a segment's name to another file, on the ordered helper. While one
+/// of them is at work, a read must keep its order with their jobs. At other times it need not wait
+/// behind that helper's flushes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadQueue(pub JobQueue);
+
+impl ReadQueue {
+    /// The queue for a read of `log` that begins now, and that would like to use `preferred`.
+    pub fn choose(log: &Log<LogMemory>, preferred: JobQueue) -> ReadQueue {
+        ReadQueue(if log.is_cleaning() { JobQueue::Ordered } else { preferred })
+    }
+
+    /// Whether a read that has just ended may have found another file under the name. A round that
+    /// has ended too has retired the old file, which the log notices by itself.
+    pub fn has_raced(self, log: &Log<LogMemory>) -> bool {
+        self.0 != JobQueue::Ordered && log.is_cleaning()
     }
 }
 

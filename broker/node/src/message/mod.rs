@@ -57,7 +57,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::link::{LeaderPush, LinkTerms, ReportEntry};
 
 use crate::files::handles::FileJob;
-use crate::files::read::{BlockingRead, ColdRead, FetchEntry};
+use crate::files::read::{BlockingRead, ColdRead, FetchEntry, ReadQueue};
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
 use crate::message::handover::{HandoverMessage, LogIdentity};
@@ -384,13 +384,14 @@ pub enum JobCompletion {
     /// The batch of dead letters for a share partition, with the offsets of their records.
     DeadLetters(SharePartitionKey, Vec<u8>, Vec<i64>),
     /// A step of a read from the disk.
-    Read(ColdRead, BlockingRead),
+    Read(ColdRead, ReadQueue, BlockingRead),
     /// An index of aborted transactions was read for the log `log_key`.
     AbortedIndex {
         entry_ref: FetchEntry,
         log_key: LogKey,
         search: AbortedTxnSearch,
         plan: TxnIndexReadPlan,
+        queue: ReadQueue,
         bytes: io::Result<Vec<u8>>,
     },
     /// A job of a backup of the metadata or of committed offsets.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ringlog_client::requests;
 use ringlog_shard::sim::{self, Crash, DiskFault};
+use ringlog_wire::api::delete_records;
 use ringlog_wire::api::produce::{self, ProduceResponse};
 
 use super::health::{assert_logged, assert_problems, tell_with_log};
@@ -173,5 +174,26 @@ fn a_file_system_that_freezes_behind_a_stalled_volume_does_not_block_the_shard()
         let began = sim::elapsed();
         assert_eq!(story.consume("orders", 0).await, ["first", "second"]);
         assert!(sim::elapsed() - began < seconds(1) / 10);
+    });
+}
+
+#[test]
+fn a_backlog_is_read_at_once_while_the_checkpoint_files_wait_for_the_volume() {
+    tell(ALONE, async |story| {
+        story.broker(1).flags.borrow_mut().memory = Some("32M".into());
+        begin(&story, 1).await;
+        story.create_topic("trimmed", 1, &[1], &[]).await;
+        story.produce("trimmed", "old").await;
+        let (_, values) = burst(&story, 400).await;
+        story.broker(1).machine.disk(0).stall_device(seconds(12));
+        // This request has the checkpoint files written and flushed.
+        let mut admin = story.connect(1);
+        admin.send(&delete_records::API, 2, &requests::delete_records("trimmed", [(0, 1)], 30_000));
+        sim::sleep(seconds(1)).await;
+        // These values have not been written back, and are more than the shard's cache holds.
+        let began = sim::elapsed();
+        assert!(story.consume("orders", 270).await == values[270..]);
+        assert!(sim::elapsed() - began < seconds(2), "the stall lasts for 11 s more");
+        end_slowness(&story);
     });
 }

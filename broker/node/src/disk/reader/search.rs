@@ -1,6 +1,7 @@
 //! Finds the first record at or after a time, step by step: index, segment, compressed batch.
 
 use ringlog_partition::replica::read_error;
+use ringlog_shard::JobQueue;
 use ringlog_storage::{
     DiskReadPlan, OpenBatch, ReadError, ReadPlan, TimestampAndOffset, TimestampLookupStep,
     TimestampReadPlan,
@@ -10,7 +11,7 @@ use ringlog_wire::batch::{BatchError, Codecs};
 
 use super::{DiskReader, end_read};
 use crate::context::Context;
-use crate::files::read::{BlockingRead, ColdRead, ReadPurpose};
+use crate::files::read::{BlockingRead, ColdRead, ReadPurpose, ReadQueue};
 use crate::message::JobCompletion;
 use crate::message::event::ShardEvent;
 
@@ -96,7 +97,8 @@ impl DiskReader {
         }
         self.searches_running += 1;
         let job = move || BlockingRead::Searched(batch.search(&mut Codecs::new()));
-        cx.spawn_unordered(move || JobCompletion::Read(read, job()));
+        let queue = ReadQueue(JobQueue::Unordered);
+        cx.spawn_unordered(move || JobCompletion::Read(read, queue, job()));
     }
 
     /// A compressed batch was opened for a search by time.

@@ -18,7 +18,7 @@ use ringlog_wire::error::ErrorCode;
 use super::PendingFetches;
 use super::enough::end_of;
 use crate::context::Context;
-use crate::files::read::FetchEntry;
+use crate::files::read::{FetchEntry, ReadQueue};
 use crate::message::JobCompletion;
 
 /// The next step of a search.
@@ -101,23 +101,22 @@ impl PendingFetches {
         cx: &mut Context<'_>,
         entry_ref: FetchEntry,
         log_key: LogKey,
-        mut search: AbortedTxnSearch,
-        plan: TxnIndexReadPlan,
+        (mut search, plan): Next,
+        queue: ReadQueue,
         bytes: io::Result<Vec<u8>>,
     ) {
         let FetchEntry { request, pass, at } = entry_ref;
-        if cx.logs.get(log_key).is_some_and(|replica| replica.partition.log.is_outdated(&search)) {
-            // The search is outdated, so drop the records and let the fetch read them again.
+        if let Some(log) = cx.logs.get(log_key).map(|replica| &replica.partition.log)
+            && (log.is_outdated(&search) || log.is_retired(plan.file) || queue.has_raced(log))
+        {
+            // The segment may have been compacted, repaired or deleted since the search was
+            // planned. So drop the records, and let the fetch read them again.
             return self.fetch_read_done(cx, entry_ref, Ok(Vec::new()));
         }
         let taken = match (cx.logs.get_mut(log_key), bytes) {
             (None, _) => Err(ErrorCode::NotLeaderOrFollower),
             (Some(replica), _) if replica.partition.log.is_failed() => {
                 Err(ErrorCode::KafkaStorageError)
-            }
-            // The segment was deleted after the search was planned, and so were the records.
-            (Some(replica), _) if replica.partition.log.is_retired(plan.file) => {
-                Err(ErrorCode::OffsetOutOfRange)
             }
             (Some(replica), Ok(bytes)) => {
                 let log = &mut replica.partition.log;
@@ -162,10 +161,12 @@ impl PendingFetches {
 /// Reads the index that a search wants next, on the helper thread.
 pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: FetchEntry, log_key: LogKey, step: Next) {
     let (search, plan) = step;
-    let path = cx.logs.get(log_key).map(|it| it.partition.log.dir().join(&plan.path));
+    let log = &cx.logs.get(log_key).expect("the log has just made the plan").partition.log;
+    let path = log.dir().join(&plan.path);
+    let queue = ReadQueue::choose(log, JobQueue::FileRead);
     let data = cx.log_dir(log_key).data.clone();
-    cx.spawn(cx.logs.dir_of(log_key), JobQueue::Ordered, move || {
-        let bytes = path.map_or(Err(io::ErrorKind::NotFound.into()), |path| data.read_file(path));
-        JobCompletion::AbortedIndex { entry_ref, log_key, search, plan, bytes }
+    cx.spawn(cx.logs.dir_of(log_key), queue.0, move || {
+        let bytes = data.read_file(path);
+        JobCompletion::AbortedIndex { entry_ref, log_key, search, plan, queue, bytes }
     });
 }
