@@ -64,6 +64,9 @@ const HEADROOM_BYTES: usize = (1 << 20) + (256 << 10);
 /// The largest batch that one decision may write, in bytes. The coordinator is reloaded if a
 /// decision is larger.
 const BATCH_BYTES_MAX: usize = 64 << 20;
+/// A request that has waited this long is handled even if the turn has no time left. Heartbeats
+/// wait in the same queue as commits, and the shortest usual session lasts 6 seconds.
+const REQUEST_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// One coordinator.
 struct Coordinator {
@@ -149,8 +152,8 @@ pub struct Coordinators {
     pub producer_ids: ProducerIdPool,
     /// The transactional InitProducerId requests that wait for the next block of ids.
     initialising: Vec<(RequestTicket, CoordinatorEvent)>,
-    /// The requests for which the last turn had no time, in the order of their arrival.
-    requests: VecDeque<(RequestTicket, CoordinatorEvent)>,
+    /// The requests for which the last turn had no time, each with the time of its arrival.
+    requests: VecDeque<(Instant, RequestTicket, CoordinatorEvent)>,
     /// The lists that wait for their turn, and other requests that visit the whole state.
     lists: VecDeque<(RequestTicket, CoordinatorEvent)>,
     /// The metadata offset of the last change to any topic.
@@ -320,16 +323,19 @@ impl Coordinators {
         self.reload_if_stalled(cx, log_key);
         let pending = PendingCaller { shard: from, caller, requester, log_key, query: None };
         let ticket = RequestTicket(self.callers.insert(pending).to_u64());
-        self.requests.push_back((ticket, subrequest.event(ticket)));
+        self.requests.push_back((cx.reactor.now(), ticket, subrequest.event(ticket)));
         self.continue_requests(cx);
     }
 
     /// Handles requests for as long as the turn has time. So a flood of commits does not hold up
     /// the shard's partitions and connections.
     pub fn continue_requests(&mut self, cx: &mut Context<'_>) {
-        while cx.turn.has_time(TurnTask::CoordinatorDecisions)
-            && let Some((ticket, event)) = self.requests.pop_front()
-        {
+        while let Some((arrived_at, ..)) = self.requests.front() {
+            let is_overdue = *arrived_at + REQUEST_WAIT_MAX <= cx.reactor.now();
+            if !is_overdue && !cx.turn.has_time(TurnTask::CoordinatorDecisions) {
+                return;
+            }
+            let (_, ticket, event) = self.requests.pop_front().expect("the queue is not empty");
             // A coordinator that has ended meanwhile has answered all of its requests.
             let Some(pending) = self.callers.get(CallerKey::from_u64(ticket.0)) else { continue };
             if event.visits_everything() {
