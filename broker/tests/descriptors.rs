@@ -97,3 +97,21 @@ fn a_stop_does_not_wait_for_a_deletion_that_has_no_descriptors() {
     let topic = broker.client().create("deleted", 1);
     assert_eq!(broker.client().append(&topic, 0, batch(&[b"new"])), 0);
 }
+
+#[test]
+fn connections_get_the_descriptors_that_partitions_only_might_need() {
+    const PARTITIONS: i32 = 150;
+    let flags = "--shards 1 --memory 64M --set log.roll.ms=1";
+    let broker = Launch { flags, descriptors: Some(1024), ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = client.create("wide", PARTITIONS);
+    let mut others = Vec::from_iter((0..400).map(|_| broker.client()));
+    for other in &mut others {
+        assert_eq!(other.fetch(&topic, 0, 0).error_code, ErrorCode::None);
+    }
+    // All logs roll at once, although the connections have most of the descriptors.
+    for timestamp in [0, 10, 20] {
+        client.append_to_all(&topic, 0..PARTITIONS, &records::batch_at(timestamp, &[b"value"]));
+    }
+    assert_eq!(broker.lines_with("ERROR"), [""; 0]);
+}

@@ -413,6 +413,7 @@ impl DiskWriter {
     /// Opens the segments that wait for a descriptor, taking handles from other logs as needed.
     pub fn open_waiting_segments(&mut self, cx: &mut Context<'_>) {
         while !self.opens.is_empty() {
+            cx.reserve_descriptors(cx.logs.len());
             if cx.disk.handles.has_capacity() {
                 let (log_key, op) = self.opens.pop_front().expect("the queue is not empty");
                 self.submit_op(cx, log_key, op, WriteAllowance::Nothing);

@@ -77,9 +77,15 @@ impl FileHandles {
         self.reading.get(&segment)
     }
 
-    /// Reserves descriptors for a shard that has `logs` logs and is one of `shards`.
+    /// Reserves descriptors for a shard that has `logs` logs and is one of `shards`. Call it again
+    /// when a file is to be opened, because the reserve follows the files that are in use.
     pub fn reserve(&mut self, connections: &ConnectionQuotas, shards: usize, logs: usize) {
-        let wanted = logs * PER_LOG + spare_descriptors(shards) + self.peer_connections;
+        // Each log can always have one file open for writing. What the logs only might need is left
+        // to the connections, which would otherwise be refused while most descriptors are free.
+        let writers = (Arc::strong_count(&self.writing) - 1).max(logs);
+        let in_use = (writers * PER_LOG).div_ceil(2).max(self.reading.len() * PER_LOG);
+        let for_logs = in_use.min(logs * PER_LOG);
+        let wanted = for_logs + spare_descriptors(shards) + self.peer_connections;
         if wanted != self.reserved {
             self.reserved = connections.reserve_descriptors(self.reserved, wanted, shards);
         }
