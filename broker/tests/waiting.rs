@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{self, FetchRequest};
+use ringlog_wire::api::metadata;
 use ringlog_wire::api::produce::{self, ProduceResponse};
 
 use crate::acls::connect;
@@ -248,6 +250,64 @@ fn a_client_that_fills_the_memory_for_requests_does_not_hold_up_another() {
         request.is_finished()
     });
     assert_eq!(request.join().unwrap(), 0);
+}
+
+#[test]
+fn a_large_request_stays_in_its_socket_while_its_connection_cannot_start_it() {
+    let broker = start(Options::default());
+    let topic = broker.client().create("t", 1);
+    let waiting =
+        FetchRequest { min_bytes: 1, max_wait_ms: 60_000, ..fetch_request(&topic, &[(0, 0)]) };
+    let mut parked = Vec::from_iter((0..10).map(|_| broker.client()));
+    for client in &mut parked {
+        // The responses to the small requests wait for that of the first one.
+        client.send(&fetch::API, 12, &waiting);
+        for _ in 0..63 {
+            client.send(&metadata::API, 12, &requests::metadata(&["t"], false));
+        }
+        client.stream.write_all(&i32::to_be_bytes(5 << 20)).unwrap();
+        client.stream.socket.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
+        // The kernel's buffers may take all of this, or only a part.
+        let _ = client.stream.write_all(&vec![1; 5 << 20]);
+    }
+    let held = scrape_fresh(&broker).sum("ringlog_memory_used_bytes", &[("use", "requests")]);
+    assert!(held < 5e6, "{held} bytes");
+    assert_eq!(closed_connections(&broker), 0.0);
+}
+
+#[test]
+#[ignore = "takes seconds"]
+fn a_client_that_waits_for_its_own_responses_costs_no_other_client_its_connection() {
+    let (broker, topic) = cold_backlog("128M");
+    // This consumer is busy with other work for longer than a stuck reader is tolerated.
+    let mut consumer = connect([127, 0, 0, 2].into(), broker.address());
+    let fetched = consumer.send(&fetch::API, 12, &large_fetch(&topic, 0));
+    let names = Vec::from_iter((0..10_000).map(|number| format!("{number:0>200}")));
+    let mut deaf = Vec::from_iter((0..40).map(|_| broker.client()));
+    thread::scope(|scope| {
+        for client in &mut deaf {
+            let frame = requests::metadata(&names, false);
+            scope.spawn(move || client.send(&metadata::API, 12, &frame));
+        }
+    });
+    wait_until("a closed connection", || closed_connections(&broker) > 0.0);
+    thread::sleep(Duration::from_secs(2));
+    let response: fetch::FetchResponse = consumer.receive(&fetch::API, 12, fetched);
+    assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::None);
+}
+
+#[test]
+#[ignore = "takes seconds"]
+fn an_idle_broker_gives_a_consumer_the_large_minimum_that_it_asks_for() {
+    let broker = start(Options { memory: "256M", ..Options::default() });
+    let mut client = broker.client();
+    let topic = client.create("t", 1);
+    pipeline(&mut client, &topic, 0, 1, 0, std::iter::repeat_n(batch_of_size(200_000), 150));
+    let mut request = large_fetch(&topic, 0);
+    request.topics[0].partitions[0].partition_max_bytes = 50 << 20;
+    request.min_bytes = 20_000_000;
+    let bytes = client.fetch_as(12, &request).records.unwrap().len();
+    assert!(bytes >= 20_000_000, "{bytes} bytes");
 }
 
 #[test]

@@ -48,6 +48,14 @@ pub enum FetchQuotaGrant {
 impl FetchQuotaGrant {
     /// The grant of a client without quotas.
     pub const ALL: FetchQuotaGrant = FetchQuotaGrant::Bytes(usize::MAX);
+
+    /// This grant, with a further limit of `bytes_max`.
+    pub fn at_most(self, bytes_max: usize) -> FetchQuotaGrant {
+        match self {
+            FetchQuotaGrant::Bytes(bytes) => FetchQuotaGrant::Bytes(bytes.min(bytes_max)),
+            FetchQuotaGrant::Throttled => FetchQuotaGrant::Throttled,
+        }
+    }
 }
 
 /// Who sends a fetch.

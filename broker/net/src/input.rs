@@ -261,10 +261,9 @@ impl RequestMemory {
         for (conn, session) in sessions {
             let bytes = session.input_bytes();
             let overdraft = self.paused.iter().find(|(_, it)| it.overdraft == Some(*conn));
-            // A client can also keep an overdraft behind a long fetch, or behind unread responses.
-            let keeps_overdraft = overdraft.is_some()
-                && session.stalled == Some(StallReason::Responses)
-                && (session.is_held() || !session.is_saturated());
+            // A client can also keep an overdraft behind responses that it does not read.
+            let keeps_overdraft =
+                overdraft.is_some() && session.stalled == Some(StallReason::Responses);
             let is_up_to_client = session.stalled.is_none() || keeps_overdraft;
             let rate = match overdraft {
                 Some((&OVERSIZED, _)) => (bytes + session.missing_bytes()) / OVERSIZED_SECONDS,

@@ -381,6 +381,11 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
             || self.unanswered_bytes >= UNANSWERED_BYTES_MAX
     }
 
+    /// Whether the next request cannot begin before some of those in flight have ended.
+    pub fn waits_for_earlier_requests(&self) -> bool {
+        self.is_saturated() || self.is_held()
+    }
+
     /// Bytes of replies that wait for an earlier one.
     pub fn ready_bytes(&self) -> usize {
         self.ready_bytes

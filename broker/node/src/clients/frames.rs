@@ -251,12 +251,10 @@ impl ClientConnections {
         let request = &Request { body: body.as_deref().unwrap_or(request.body), ..*request };
         let bytes = SIZE_BYTES + frame_bytes + pooled_bytes.unwrap_or(0);
         let measured = self.throttles.begin(cx, request, bytes);
-        let grant = match measured.map_or(FetchQuotaGrant::ALL, |measured| measured.grant) {
-            FetchQuotaGrant::Bytes(bytes) if spec.reads_records() => {
-                FetchQuotaGrant::Bytes(bytes.min(self.begin_reading(cx, conn)))
-            }
-            grant => grant,
-        };
+        let grant = measured.map_or(FetchQuotaGrant::ALL, |measured| measured.grant);
+        if spec.reads_records() {
+            self.begin_reading(cx, conn);
+        }
         let response_max = self.response_max(cx, conn, spec);
         let Ok(decompressed) = components.request(cx, spec, request, pooled, grant, response_max)
         else {
@@ -586,7 +584,7 @@ fn waits_for_responses(
     session: &ClientSession<Slice>,
     spec: Option<&ApiSpec>,
 ) -> bool {
-    if session.is_saturated() || session.is_held() {
+    if session.waits_for_earlier_requests() {
         return true;
     }
     let queued_bytes = cx.reactor.queued_bytes(conn);

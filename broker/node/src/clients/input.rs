@@ -40,7 +40,15 @@ impl ClientConnections {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         cx.counters.copied.to_buffer += std::mem::take(&mut session.copied) as u64;
         self.input.count(conn, session, before);
-        if session.input_bytes() > before && self.input.must_wait(conn, session, limit(cx)) {
+        if session.input_bytes() <= before {
+            return;
+        }
+        // A request that could not begin stays in its socket. Here it would hold memory for as long
+        // as its client can make the earlier requests last.
+        let is_large = session.input_bytes() + session.missing_bytes() > INPUT_SMALL;
+        if is_large && session.stalled.is_none() && session.waits_for_earlier_requests() {
+            self.stall(cx, conn, StallReason::Responses);
+        } else if self.input.must_wait(conn, session, limit(cx)) {
             self.close_unauthenticated_with_input(cx);
             self.stall(cx, conn, StallReason::Input);
         }

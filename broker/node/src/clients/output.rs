@@ -166,14 +166,12 @@ impl ClientConnections {
         }
     }
 
-    /// Notes that `conn` asks for records. Returns how many bytes of them it should get.
-    pub(super) fn begin_reading(&self, cx: &mut Context<'_>, conn: ConnId) -> usize {
+    /// Notes that `conn` asks for records, and stops counting those that it has read.
+    pub(super) fn begin_reading(&self, cx: &mut Context<'_>, conn: ConnId) {
         if let Some(session) = self.sessions.get(&conn) {
             cx.readers.register(conn, || session.client());
             cx.readers.settle(conn, unsent(cx, conn, session));
         }
-        let pinnable = cx.pinnable_bytes();
-        cx.readers.bytes_max(conn, pinnable)
     }
 
     /// Once a tick: counts what the clients have not read. Closes the connections that read nothing
@@ -190,9 +188,8 @@ impl ClientConnections {
         let pressure = &cx.shared.pressure;
         set_counted(&mut self.output.is_short, is_short, &pressure.short_shards);
         set_counted(&mut self.output.is_starved, is_starved, &pressure.starved_shards);
-        let others_wait = cx.readers.take_shortage()
-            || !self.output.line.is_empty()
-            || pressure.starved_shards.load(Relaxed) > 0;
+        let are_records_short =
+            cx.readers.take_shortage() || pressure.starved_shards.load(Relaxed) > 0;
         let mut stuck = Vec::new();
         for (&conn, session) in &mut self.sessions {
             cx.readers.settle(conn, unsent(cx, conn, session));
@@ -201,7 +198,10 @@ impl ClientConnections {
             let held =
                 cx.reactor.queued_bytes(conn) + cx.reactor.lent_bytes(conn) + ready.unwrap_or(0);
             let sent = cx.reactor.output_progress(conn);
-            if session.is_stuck(cx.reactor.steady_ms(), held, sent) && others_wait {
+            // Unread records do not count against the budget for which the line waits.
+            let is_in_the_way = are_records_short
+                || !self.output.line.is_empty() && self::held(cx, conn, session) > OUTPUT_SMALL;
+            if session.is_stuck(cx.reactor.steady_ms(), held, sent) && is_in_the_way {
                 stuck.push(conn);
             }
         }

@@ -414,6 +414,12 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// The most bytes of records for the next response to `conn`, which wants at least `bytes_min`.
+    pub fn response_records_max(&mut self, conn: ConnId, bytes_min: usize) -> usize {
+        let pinnable = self.pinnable_bytes();
+        self.readers.bytes_max(conn, pinnable, bytes_min)
+    }
+
     /// The part of the pool that the unwritten records of one log directory may take, in bytes.
     pub fn memory_per_dir(&mut self) -> u64 {
         (self.reactor.pool().budget_bytes() / self.shared.dirs.open.len()) as u64

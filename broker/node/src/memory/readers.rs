@@ -97,10 +97,15 @@ impl UnreadRecords {
         });
     }
 
-    /// How many bytes of records the next response of `conn` should have at most.
-    pub fn bytes_max(&self, conn: ConnId, pinnable: usize) -> usize {
-        let to_pin = pinnable.saturating_sub(self.pinned) / 2;
-        to_pin.max(self.available_for_copies(conn) / COPY_SHARE).max(RESPONSE_BYTES_MIN)
+    /// How many bytes of records the next response of `conn` should have at most. Its request wants
+    /// at least `bytes_min`.
+    pub fn bytes_max(&self, conn: ConnId, pinnable: usize, bytes_min: usize) -> usize {
+        let to_pin = pinnable.saturating_sub(self.pinned);
+        let to_copy = self.available_for_copies(conn) / COPY_SHARE;
+        // A usual response leaves half of the room to others. A consumer that has asked for a
+        // minimum may take all of it, and needs more than its minimum because batches stay whole.
+        let for_minimum = to_pin.min(2 * bytes_min);
+        (to_pin / 2).max(for_minimum).max(to_copy).max(RESPONSE_BYTES_MIN)
     }
 
     fn available_for_copies(&self, conn: ConnId) -> usize {

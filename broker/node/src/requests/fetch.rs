@@ -315,6 +315,8 @@ impl PendingFetches {
         let to = request.response_target();
         let principal = FetchPrincipal::of(cx.metadata, request, view).map(Box::new);
         self.of_followers += u64::from(view.replica_id() >= 0);
+        let bytes_min = view.min_bytes().max(0) as usize;
+        let grant = grant.at_most(cx.response_records_max(to.conn, bytes_min));
         let client = FetchClient { to, principal, grant };
         if view.session_id() == 0 || self.sessions.contains(view.session_id()) {
             self.begin_here(cx, client, view)

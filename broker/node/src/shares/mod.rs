@@ -81,6 +81,7 @@ impl SharePartitionManager {
         grant: FetchQuotaGrant,
     ) {
         let settings = self.settings_of(cx.metadata, &parsed.group);
+        let grant = grant.at_most(cx.response_records_max(request.conn, 0));
         self.requests.begin(cx, &self.partitions.holders, request, parsed, &settings, grant);
     }
 

@@ -66,7 +66,7 @@ impl PendingFetch {
     /// There is no room for the records, so they were dropped. The error is their size.
     pub(super) fn fit(&mut self, cx: &mut Context<'_>, conn: ConnId) -> Result<(), usize> {
         let pinnable = cx.pinnable_bytes();
-        self.bytes_max = self.bytes_max.min(cx.readers.bytes_max(conn, pinnable));
+        self.bytes_max = self.bytes_max.min(cx.response_records_max(conn, self.bytes_min));
         self.bytes_min = self.bytes_min.min(self.bytes_max);
         trim(&mut self.results, &self.fetches, self.bytes_max);
         let records = RecordsSize::of(self.results.iter().flat_map(|result| &result.slices));
