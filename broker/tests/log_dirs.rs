@@ -465,10 +465,17 @@ fn without_a_login_the_http_port_tells_no_path() {
     let broker = with_console("auto");
     for endpoint in ["/health", "/metrics"] {
         assert!(broker.get(endpoint).1.contains(&path));
-        let mut proxy = TcpStream::connect(broker.http()).unwrap();
-        write!(proxy, "GET {endpoint} HTTP/1.0\r\nX-Forwarded-For: 10.0.0.7\r\n\r\n").unwrap();
-        let response = std::io::read_to_string(proxy).unwrap();
-        assert!(response.contains("log.dirs[1]") && !response.contains(&path), "{response}");
+        for headers in [
+            "Host: 127.0.0.1\r\nX-Forwarded-For: 10.0.0.7",
+            "Host: 127.0.0.1\r\nX-Forwarded-Proto: https",
+            "Host: 127.0.0.1\r\nVia: 1.1 proxy",
+            "Host: public.example",
+        ] {
+            let mut proxy = TcpStream::connect(broker.http()).unwrap();
+            write!(proxy, "GET {endpoint} HTTP/1.0\r\n{headers}\r\n\r\n").unwrap();
+            let response = std::io::read_to_string(proxy).unwrap();
+            assert!(response.contains("log.dirs[1]") && !response.contains(&path), "{response}");
+        }
     }
 }
 

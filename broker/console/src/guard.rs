@@ -8,7 +8,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use hyper::HeaderMap;
-use hyper::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
+use hyper::header::{ACCEPT_LANGUAGE, HOST, HeaderName, ORIGIN, USER_AGENT};
 use hyper::http::uri::Authority;
 
 /// The header that the console's pages add to every call.
@@ -16,6 +16,9 @@ const OWN_HEADER: &str = "x-ringlog-console";
 
 /// The header with the session's second secret.
 const KEY_HEADER: &str = "x-ringlog-key";
+
+/// The headers that proxies add, apart from those that begin with `x-forwarded-`.
+const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-real-ip", "cf-connecting-ip"];
 
 /// Checks that the request names an IP address or one of `hosts`.
 pub(crate) fn check_host(headers: &HeaderMap, hosts: &[String]) -> Result<(), &'static str> {
@@ -42,7 +45,8 @@ pub(crate) fn check_browser(headers: &HeaderMap, hosts: &[String]) -> Result<(),
 
 /// Whether a proxy says that it has passed the request on.
 pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
-    ["forwarded", "x-forwarded-for", "x-real-ip"].iter().any(|it| headers.contains_key(*it))
+    let mut names = headers.keys().map(HeaderName::as_str);
+    names.any(|name| name.starts_with("x-forwarded-") || PROXY_HEADERS.contains(&name))
 }
 
 /// The second secret of the session that the request claims.

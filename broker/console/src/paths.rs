@@ -7,9 +7,12 @@
 //! Invariant: no other text of a problem has a path from the configuration. It names the setting
 //! instead, and the node's log has the path.
 
+use hyper::HeaderMap;
 use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, absolute};
 use ringlog_metrics::ShardSnapshot;
 use ringlog_metrics::snapshot::LogDirMetrics;
+
+use crate::guard::{check_host, is_proxied};
 
 /// Who gets an answer of the HTTP port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,12 +24,16 @@ pub(crate) enum Audience {
 }
 
 impl Audience {
-    /// The audience of a request without a login. A console that is open only because it listens
-    /// on this machine closes for a request through a proxy.
-    pub fn of(console: &ConsoleConfig, is_proxied: bool) -> Audience {
-        match console.access {
-            ConsoleAccess::Open(_) if !(console.is_automatic && is_proxied) => Audience::Operator,
-            _ => Audience::Anonymous,
+    /// The audience of a request without a login, which has these `headers`.
+    pub fn of(console: &ConsoleConfig, headers: &HeaderMap) -> Audience {
+        let is_open = matches!(console.access, ConsoleAccess::Open(_));
+        // A console that is open only because it listens on this machine closes for a proxy.
+        let is_closed_for_proxy = console.is_automatic && is_proxied(headers);
+        let knows_host = check_host(headers, &console.hosts).is_ok();
+        if is_open && knows_host && !is_closed_for_proxy {
+            Audience::Operator
+        } else {
+            Audience::Anonymous
         }
     }
 }

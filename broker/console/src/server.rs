@@ -37,7 +37,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::app::Console;
 use crate::body::{OnBody, SMALL_BYTES};
 use crate::certificates::{AnyCertificate, Chain};
-use crate::guard::{check_browser, is_proxied, source};
+use crate::guard::{check_browser, source};
 use crate::lock::lock;
 use crate::paths::Audience;
 use crate::response::HttpResponse;
@@ -283,7 +283,7 @@ async fn route(
         (Some(endpoint), _) if request.method() == Method::GET => {
             match check_browser(request.headers(), &site.config.hosts) {
                 Ok(()) => {
-                    let audience = Audience::of(&site.config, is_proxied(request.headers()));
+                    let audience = Audience::of(&site.config, request.headers());
                     site.endpoints.get(endpoint, audience).await.into()
                 }
                 Err(why) => response::text(StatusCode::FORBIDDEN, why),
