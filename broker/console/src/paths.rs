@@ -27,7 +27,7 @@ impl Audience {
     /// The audience of a request without a login, which has these `headers`.
     pub fn of(console: &ConsoleConfig, headers: &HeaderMap) -> Audience {
         let is_open = matches!(console.access, ConsoleAccess::Open(_));
-        // A console that is open only because it listens on this machine closes for a proxy.
+        // With `--console auto`, the console is open only to this machine, and not behind a proxy.
         let is_closed_for_proxy = console.is_automatic && is_proxied(headers);
         let knows_host = check_host(headers, &console.hosts).is_ok();
         if is_open && knows_host && !is_closed_for_proxy {

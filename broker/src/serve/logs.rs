@@ -3,6 +3,7 @@
 //!
 //! The *first* directory has the node's metadata, and the others are *additional*. A directory is
 //! *absent* if the broker has had it and cannot use it now, usually because a disk is not mounted.
+//! [`DirIndex::FIRST`] is the first usable entry of `log.dirs`, which need not have the metadata.
 //!
 //! Invariants:
 //! - A replica that is in no directory is created empty only if it cannot be in an absent one.
@@ -107,6 +108,8 @@ pub(super) fn open(
     placement: &ShardPlacement,
     progress: &LogLoadingProgress<'_>,
 ) -> anyhow::Result<OpenedLogs> {
+    // The last start has `listed` its directories. Those that are `missing` were neither found nor
+    // declared lost, and may even have left `log.dirs`.
     let AdditionalLogDirs { usable, absent, listed, missing } = additional;
     let metadata = first.data.clone();
     let first_path = absolute(&config.data_dir).display().to_string();
@@ -127,6 +130,7 @@ pub(super) fn open(
     // 2. Give each replica its shard and its directory.
     restore_placement(&dirs, placement, image);
     let shard_of = |topic_partition| place(placement, image, topic_partition);
+    // A replica is `unproven` if it has only the copy of a move, which may be incomplete.
     let may_create = |live: &LivePartition| !gaps.has_absent && !moves.unproven.contains(&live.dir);
     let unassigned = assign_dirs(config, &dirs, &mut recovered, image, shard_of, may_create);
     save_list(&mut dirs, first_listed, &metadata, missing, unassigned.is_empty())?;
@@ -267,8 +271,8 @@ fn gives_up_directories(config: &Config, listed: &[ListedDirectory], dirs: &LogD
     has_given_up
 }
 
-/// Formats the empty directories, and removes the markers of a clean stop. Returns the directories
-/// in the order of `log.dirs`.
+/// Formats the additional directories that are empty, and removes the others' markers of a clean
+/// stop. Returns all directories in the order of `log.dirs`.
 fn prepare(
     config: &Config,
     first: LockedDir,

@@ -15,7 +15,7 @@ const ALONE_PERCENT: i64 = 75;
 /// connections that bring their requests have a part of the work too.
 const COORDINATORS_PERCENT: i64 = 50;
 
-/// One warning for each saturated shard.
+/// One warning for each saturated shard, if another shard is half idle.
 pub(super) fn saturated_shards(broker: &BrokerSnapshot) -> Vec<String> {
     // A CPU limit stops all shards together, and has a warning of its own.
     if broker.status.cpu_limit.is_throttled {
@@ -56,7 +56,7 @@ fn cause(shard: &ShardSnapshot, other: &ShardLoad) -> String {
                 .into(),
         };
     }
-    // This comes first, because the largest partition of a slow core is not what fills it.
+    // This comes before the partitions, because the largest one is not what fills a slow core.
     if other.work >= load.work {
         return format!(
             "It gets less work done than shard {}, so its core is slow or shared, or the disk \

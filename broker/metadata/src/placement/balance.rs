@@ -132,8 +132,8 @@ impl BalancePlanner {
     fn judge_last_plan(&mut self, measured: &[ShardWork]) -> Option<BalanceDecision> {
         let PlannerState::Moving(running) = &self.state else { return None };
         let Some(setback) = running.judge(measured) else {
-            // Noise can look like a gain, so the wait of the earlier setbacks still applies. This
-            // measurement is the first one of that wait.
+            // Noise can look like a gain, so the wait of the earlier setbacks still applies. The
+            // 1 is for this measurement, which `plan` counts off at once.
             self.state = PlannerState::Waiting(self.setbacks.last_wait() + 1);
             return None;
         };

@@ -8,6 +8,8 @@
 //!
 //! Shard 0 also saves the *placement*, which is the shard of each partition, for the next start.
 //!
+//! Work is in estimated nanoseconds, of which only the proportions matter.
+//!
 //! Invariant: all shards measure over the same seconds, and a plan uses only measurements that have
 //! begun after the last move.
 
@@ -234,8 +236,8 @@ impl Components {
         ShardWork { busy_percent: measurement.busy_percent, fixed, partitions }
     }
 
-    /// Once a second: samples how busy the shard is. Shard 0 also has a plan made, if every shard
-    /// has a new measurement.
+    /// Once a second: samples how busy the shard is. Shard 0 also saves the placement, and has a
+    /// plan made if every shard has a new measurement.
     pub fn balance_shards(&mut self, cx: &mut Context<'_>) {
         self.balancer.busy_percent_sum += cx.reactor.busy_percent(cx.metadata.shard);
         self.balancer.busy_samples += 1;

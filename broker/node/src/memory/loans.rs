@@ -4,8 +4,8 @@
 //! less than half the mean intake lend, and those with more than the mean borrow. So an even load
 //! changes nothing, and the node as a whole keeps about its newest records.
 //!
-//! Invariant: a shard borrows only memory for which no other shard has pages. A lender gives its
-//! pages up within a tick.
+//! Invariant: a shard borrows only memory for which no other shard has pages. A lender begins to
+//! give its pages up at its next tick.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -31,7 +31,7 @@ const AGING_DIVISOR: usize = 4;
 /// What a shard tells the others about its pool, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PoolReport {
-    /// The budget without a loan.
+    /// What the shard's other uses of memory now leave for the pool, without a loan.
     pub own: usize,
     /// The pages that the pool has.
     pub resident: usize,

@@ -12,7 +12,7 @@ use super::time::ShardWork;
 
 /// The wait after the first setback, in measurements.
 const WAIT_MIN: u32 = 2;
-/// The longest wait, in measurements. A shard is forgotten when it has not been busy for this long.
+/// The longest wait, in measurements. A shard is forgotten when it has been calm for longer.
 pub(super) const WAIT_MAX: u32 = 32;
 
 /// The setbacks that are not forgotten yet.

@@ -2,7 +2,8 @@
 //!
 //! A *plan* is made of steps, each of which moves one partition or swaps two. The steps are tried
 //! on a draft, in which each shard has its [estimated time](super::time). They go on for as long as
-//! one gains anything, but the plan is carried out only if all of them together gain a lot.
+//! one gains anything, but the plan is carried out only if all of them together gain a lot, or if
+//! it rescues partitions from a saturated shard.
 
 use std::cmp::Reverse;
 
@@ -44,7 +45,8 @@ pub(super) struct Plan {
 pub(super) enum PlanGoal {
     /// A busy shard gets much of its time back.
     RelieveShard,
-    /// Small partitions leave a saturated shard. It stays saturated, but their clients gain a lot.
+    /// No shard gains much, but partitions leave a saturated shard, and no receiver becomes busy.
+    /// The clients of those partitions gain a lot.
     RescuePartitions,
 }
 
@@ -84,7 +86,8 @@ struct DraftShard {
     time: u64,
     /// On a saturated shard: the time of its largest partition at the beginning.
     largest_if_saturated: Option<u64>,
-    /// Whether the shard is busy for a reason that its estimated time does not show.
+    /// Whether the shard is busy for a reason that its estimated time does not show, such as a slow
+    /// core that has not been full yet. Such a shard gets no partitions.
     has_hidden_load: bool,
     /// The partition with the most work comes first.
     partitions: Vec<DraftPartition>,

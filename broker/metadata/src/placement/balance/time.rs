@@ -4,8 +4,8 @@
 //! - The *busy time* says whether a shard is full, whatever the reason. But it cannot be told apart
 //!   by partitions. It overstates a light load, because a shard then works in small batches, and it
 //!   varies by chance where shards share their cores.
-//! - The counted *work* can be told apart. But a full shard completes less work, so a slow core
-//!   seems to have room.
+//! - The *work* is estimated from counts of requests and bytes, so it can be told apart. But a full
+//!   shard completes less work, so a slow core seems to have room.
 //!
 //! So the clock says which shard is full, and the counts divide its time among its partitions. A
 //! shard counts as full when it is saturated in two measurements in a row. The shards that have not
