@@ -46,11 +46,14 @@ pub enum JobQueue {
     FileRead,
     /// Reads what the page cache is known to have, and so never waits for the device.
     CachedRead,
+    /// Like [`JobQueue::Ordered`], for a journal's writes into the page cache. On the ring they
+    /// would wait for one of the kernel's workers, all of which can be waiting for the device.
+    Journal,
 }
 
 impl JobQueue {
     /// All queues, in the order of their numbers.
-    pub(crate) const ALL: [JobQueue; 8] = [
+    pub(crate) const ALL: [JobQueue; 9] = [
         JobQueue::Ordered,
         JobQueue::Unordered,
         JobQueue::Background,
@@ -59,10 +62,11 @@ impl JobQueue {
         JobQueue::WriteBack,
         JobQueue::FileRead,
         JobQueue::CachedRead,
+        JobQueue::Journal,
     ];
 
     pub(crate) fn is_ordered(self) -> bool {
-        matches!(self, JobQueue::Ordered | JobQueue::Background)
+        matches!(self, JobQueue::Ordered | JobQueue::Background | JobQueue::Journal)
     }
 }
 

@@ -276,6 +276,7 @@ fn start_helpers(config: &ShardConfig) -> io::Result<Vec<JobRunners>> {
             ThreadPool::start("ringlog-store", config.unordered_helpers.max(1), || {})?,
             ThreadPool::start("ringlog-read", config.shards, || {})?,
             ThreadPool::start("ringlog-cached", config.shards, || {})?,
+            ThreadPool::start("ringlog-journal", config.shards, || {})?,
         ]);
     }
     let for_tls = ThreadPool::start("ringlog-tls", config.shards, run_in_background)?;

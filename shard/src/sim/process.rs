@@ -242,6 +242,9 @@ impl Helper {
             if self.queue == JobQueue::PageCache {
                 return disk.buffered_write_times(true);
             }
+            if self.queue == JobQueue::Journal {
+                return disk.buffered_write_times(false);
+            }
             if self.queue == JobQueue::CachedRead {
                 return disk.cached_read_times();
             }

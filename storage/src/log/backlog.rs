@@ -56,9 +56,12 @@ impl<M: ChunkAllocator> Log<M> {
         self.open_segments().any(|(it, writer)| it.file == file && writer.dirty.contains(&position))
     }
 
-    /// Whether a direct write is in flight, for which a buffered write would have to wait.
-    pub(crate) fn is_writing_directly(&self) -> bool {
-        self.open_segments().any(|(_, it)| !it.flights.is_empty() && !it.has_backlog())
+    /// Whether a buffered write would have to wait for the device: for a direct write in flight, or
+    /// for an allocation, which holds the file's lock.
+    pub(crate) fn is_file_busy(&self) -> bool {
+        self.open_segments().any(|(_, writer)| {
+            writer.allocating || (!writer.flights.is_empty() && !writer.has_backlog())
+        })
     }
 
     /// Issues the next buffered write. It is small, so that logs take turns at the page cache.
@@ -68,7 +71,8 @@ impl<M: ChunkAllocator> Log<M> {
         let start = block_floor(writer.submitted);
         let end =
             writer.due.buffered.min(writer.allocated).min(start + self.config.write_bytes_max);
-        if end <= writer.submitted || !writer.flights.is_empty() {
+        // Behind an allocation, the write would block one of the few threads that all logs share.
+        if end <= writer.submitted || !writer.flights.is_empty() || writer.allocating {
             return;
         }
         let mut parts = Vec::new();

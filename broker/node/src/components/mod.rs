@@ -609,6 +609,7 @@ impl Components {
             JobCompletion::JournalFile(dir, kind, job, it) => {
                 self.disk.journals.file_job_done(cx, dir, kind, job, it)
             }
+            JobCompletion::JournalWritten(token, bytes) => self.disk_done(cx, token, bytes, None),
             JobCompletion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
             JobCompletion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
         }

@@ -101,6 +101,11 @@ impl WriteFacts {
         }
     }
 
+    /// Whether the log should do without the volume wherever it can.
+    pub fn avoids_volume(&self) -> bool {
+        self.is_volume_behind && self.may_use_page_cache()
+    }
+
     fn may_use_page_cache(&self) -> bool {
         // A catch-up could fill the page cache as fast as the network allows, and so hold up the
         // producers' records. It waits for the device, unless it takes room in a journal.

@@ -206,7 +206,10 @@ impl DiskWriter {
         let dir = cx.logs.dir_of(log_key);
         let growth = cx.log_dir(log_key).growth;
         // Preallocation only saves time. If it is left out, the log is told that it has succeeded.
-        let preallocates = growth != FileGrowth::ByWrites && may_preallocate(cx, log_key, &op);
+        // On a volume that is behind, it can lock the file against writes for seconds.
+        let preallocates = growth != FileGrowth::ByWrites
+            && !writes_past_volume(cx, log_key)
+            && may_preallocate(cx, log_key, &op);
         if !preallocates {
             match &mut op.kind {
                 DiskOpKind::Create { size, .. } => *size = 0,
@@ -501,6 +504,11 @@ fn write_facts(cx: &Context<'_>, replica: &LocalReplica) -> WriteFacts {
         is_page_cache_allowed: has_journal && log.journal_kind() == JournalKind::Cached,
         is_volume_behind: cx.disk.dirs[replica.dir].scheduler.is_behind(cx.reactor.now()),
     }
+}
+
+/// Whether the log's records go into the page cache, because the volume is behind.
+fn writes_past_volume(cx: &Context<'_>, log_key: LogKey) -> bool {
+    cx.logs.get(log_key).is_some_and(|replica| write_facts(cx, replica).avoids_volume())
 }
 
 /// Has the log's next operations put its due records into the page cache.

@@ -419,6 +419,8 @@ pub enum JobCompletion {
     LogClosed(DirIndex, TopicPartition, Result<(), DiskError>),
     /// A job on a file of a journal, with the file that it has opened.
     JournalFile(DirIndex, journal::JournalKind, journal::FileJob, io::Result<Option<File>>),
+    /// The write of a frame to the cached journal, with its token and its bytes.
+    JournalWritten(u64, io::Result<u32>),
     /// The free space has been measured.
     SpaceMeasured(DirIndex),
     /// An attempt to write the checkpoint files.

@@ -110,7 +110,7 @@ impl Journals {
         has_written
     }
 
-    /// An operation of a journal on the ring has ended.
+    /// A submitted write or a flush of a journal has ended.
     pub fn disk_done(
         &mut self,
         cx: &mut Context<'_>,

@@ -9,11 +9,12 @@ use ringlog_ids::DirIndex;
 use ringlog_metrics::DiskOpCategory;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
+use ringlog_shard::buf::WriteRange;
 use ringlog_shard::fs::File;
 use ringlog_storage::SegmentExtent;
 use ringlog_storage::journal::{
     ENTRY_HEADER_BYTES, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FileJob, FrameBuilder, FramePlacement,
-    JournalEntry, JournalFileAction, JournalGroupProgress, JournalName, JournalPolicy,
+    JournalEntry, JournalFileAction, JournalGroupProgress, JournalKind, JournalName, JournalPolicy,
     JournalWriteMode,
 };
 
@@ -125,10 +126,26 @@ impl Journal {
                 let Some(mut chunk) = chunk else { return self.policy.frame_lacks_memory() };
                 chunk.append(bytes);
                 let token = self.begin_operation(cx, DiskOpCategory::Journal);
-                cx.reactor.write(&self.file, at, chunk.into(), token);
+                self.submit(cx, at, chunk.into(), token);
             }
         }
         self.policy.frame_issued(size);
+    }
+
+    /// Starts the write of a frame. Its completion carries the `token`.
+    fn submit(&self, cx: &mut Context<'_>, at: u64, frame: WriteRange, token: u64) {
+        match self.name.kind {
+            JournalKind::Flushed => cx.reactor.write(&self.file, at, frame, token),
+            // This write needs no disk, so it must not share its workers with operations that do.
+            JournalKind::Cached => {
+                let file = self.file.clone();
+                cx.spawn(self.dir, JobQueue::Journal, move || {
+                    let bytes = frame.len() as u32;
+                    let result = WriteRange::write_all(&[frame], &file, at);
+                    JobCompletion::JournalWritten(token, result.map(|()| bytes))
+                });
+            }
+        }
     }
 
     fn begin_operation(&self, cx: &mut Context<'_>, kind: DiskOpCategory) -> u64 {
@@ -137,7 +154,7 @@ impl Journal {
         cx.disk.in_flight.insert(DiskWork::Journal(self.name.kind, begun, ticket)).to_u64()
     }
 
-    /// An operation on the ring has ended.
+    /// A submitted write or a flush has ended.
     pub fn disk_done(&mut self, cx: &mut Context<'_>, result: io::Result<()>) {
         if let Err(error) = result {
             self.failed(cx, &error);
