@@ -31,18 +31,26 @@ pub const STRIDE: Fraction = Fraction(16);
 /// New records leave this much free. A failed log cannot store its records, so its pin moves only
 /// if there is room for a new copy of them.
 pub const RESERVE: Fraction = Fraction(16);
+/// While the volume is slow, this much more is left to the logs that cannot use the page cache.
+pub const BUSY_FILES_ROOM: Fraction = Fraction(4);
+/// Of that room, this much of the journal is left to those of them that have few records in it.
+pub const QUIET_BUSY_FILES_ROOM: Fraction = Fraction(8);
 /// A file is full at this size.
 pub const FILE: Fraction = Fraction(12);
 
 const _: () = {
     let size = 3 << 20;
-    let taken = OVERDUE.of(size) + STRIDE.of(size) + RESERVE.of(size);
+    let taken = OVERDUE.of(size) + STRIDE.of(size) + RESERVE.of(size) + BUSY_FILES_ROOM.of(size);
     assert!(taken < size, "a log's records are overdue before the journal is full");
     assert!(FILE.of(size) * (FILES as u64 - 2) >= size, "the closed files hold a journal");
 };
 
-/// While the volume is behind, the journal takes this part of a log's `gather_bytes`. For more, a
-/// write to the segment's page cache costs less than a copy in the journal.
+/// For this long after the volume has fallen behind, the journal goes on taking all records. The
+/// logs then move a lot into the page cache at once, and no producer has to wait for that. A large
+/// flush or a neighbour often slows a volume for about a second.
+pub const BRIDGED_SPAN: Duration = Duration::from_secs(2);
+/// If the volume stays behind, the journal takes only this part of a log's `gather_bytes`. For
+/// more, a write to the segment's page cache costs less than a copy in the journal.
 pub const SMALL_WRITE: Fraction = Fraction(4);
 
 /// Linux writes a file back this long after it became dirty (`vm.dirty_expire_centisecs`). If it

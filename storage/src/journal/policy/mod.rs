@@ -18,7 +18,8 @@
 //! ```
 //!
 //! A journal is a bridge, and no reservoir. When producers are faster than the disk, the logs keep
-//! their [backlog](Log::has_backlog) in the page cache of their segments.
+//! their [backlog](Log::has_backlog) in the page cache of their segments. If that lasts, the
+//! busy logs bypass the journal.
 //!
 //! Invariants:
 //! - At most one group is under way.
@@ -35,11 +36,12 @@ mod tests;
 
 use std::time::Instant;
 
-pub use self::limits::FRAME_BYTES_MAX;
 use self::limits::{
-    EMPTYING_AGE, ERASURE_AGE, ERASURE_STEP, ERROR_PAUSE, GROUP_TIME_MAX, GROWTH_BYTES,
-    LOGS_PER_TICK, OVERDUE, QUIET_LOGS_MAX, SHORTAGE_PAUSE, SMALL_WRITE, STRIDE, WORTHWHILE_BYTES,
+    BRIDGED_SPAN, BUSY_FILES_ROOM, EMPTYING_AGE, ERASURE_AGE, ERASURE_STEP, ERROR_PAUSE,
+    GROUP_TIME_MAX, GROWTH_BYTES, LOGS_PER_TICK, OVERDUE, QUIET_BUSY_FILES_ROOM, QUIET_LOGS_MAX,
+    SHORTAGE_PAUSE, SMALL_WRITE, STRIDE,
 };
+pub use self::limits::{FRAME_BYTES_MAX, WORTHWHILE_BYTES};
 pub use self::logs::{JournalUsage, LogMut, LogTable};
 use self::rotation::FileRotation;
 pub use self::rotation::{FileJob, JournalFileAction};
@@ -109,6 +111,13 @@ struct JournalPause {
     reason: BypassReason,
 }
 
+/// A time in which the volume has been behind, with breaks of less than [`BRIDGED_SPAN`].
+#[derive(Clone, Copy)]
+struct VolumeSlowness {
+    since: Instant,
+    last: Instant,
+}
+
 /// The decisions for one journal of a shard.
 pub struct JournalPolicy<T: LogTable> {
     dir: T::Dir,
@@ -119,8 +128,9 @@ pub struct JournalPolicy<T: LogTable> {
     rotation: FileRotation,
     /// Whether a frame has to release a file, even if there are no records.
     wants_frame: bool,
-    /// See [`JournalConditions::is_volume_behind`].
-    is_volume_behind: bool,
+    slowness: Option<VolumeSlowness>,
+    /// Whether the volume is behind, and has been for longer than a journal should bridge.
+    is_overloaded: bool,
     /// The logs that wait for the next group.
     waiting: Vec<T::Key>,
     phase: GroupCommitPhase,
@@ -144,7 +154,8 @@ impl<T: LogTable> JournalPolicy<T> {
             space: JournalSpace::new(kind, size),
             rotation: FileRotation::new(kind, size),
             wants_frame: false,
-            is_volume_behind: false,
+            slowness: None,
+            is_overloaded: false,
             waiting: Vec::new(),
             phase: GroupCommitPhase::Idle,
             group: GroupCommit {
@@ -226,7 +237,12 @@ impl<T: LogTable> JournalPolicy<T> {
         {
             self.carry_failed_logs(now, logs);
         }
-        self.is_volume_behind = conditions.is_volume_behind;
+        self.slowness.take_if(|slowness| slowness.last + BRIDGED_SPAN < now);
+        if conditions.is_volume_behind {
+            self.slowness.get_or_insert(VolumeSlowness { since: now, last: now }).last = now;
+        }
+        self.is_overloaded = conditions.is_volume_behind
+            && self.slowness.is_some_and(|slowness| slowness.since + BRIDGED_SPAN <= now);
         if self.phase == GroupCommitPhase::Idle {
             self.mode = conditions.write_mode(self.kind);
         }
@@ -345,21 +361,36 @@ impl<T: LogTable> JournalPolicy<T> {
             JournalKind::Flushed => log.config().gather_bytes,
             // The log writes through the page cache anyway. If the kernel slows that down, a busy
             // log's producers must wait now, and not later for all that the journal has taken.
-            JournalKind::Cached if self.is_volume_behind && !log.is_writing_directly() => {
-                SMALL_WRITE
-                    .of(log.config().gather_bytes)
-                    .saturating_sub(log.dependent_bytes(self.kind))
-            }
+            JournalKind::Cached if self.is_overloaded && !log.is_file_busy() => SMALL_WRITE
+                .of(log.config().gather_bytes)
+                .saturating_sub(log.dependent_bytes(self.kind)),
             JournalKind::Cached => STRIDE.of(self.space.size),
         };
         if let Some(reason) = self.closed {
             Err(reason)
-        } else if self.spare() <= bytes {
+        } else if self.spare() <= bytes + self.room_for_others(log) {
             Err(BypassReason::JournalFull)
         } else if bytes > bytes_max {
             Err(BypassReason::LargeWrite)
         } else {
             Ok(())
+        }
+    }
+
+    /// The room that `log` has to leave to logs which need it more.
+    ///
+    /// A log whose direct write is caught in a stall cannot use the page cache, and its records
+    /// keep the journal from being reused. The journal then fills up, and is that log's only way.
+    #[inline]
+    fn room_for_others(&self, log: &Log<T::Memory>) -> u64 {
+        if self.kind == JournalKind::Flushed || self.slowness.is_none() {
+            0
+        } else if !log.is_file_busy() {
+            BUSY_FILES_ROOM.of(self.space.size)
+        } else if log.dependent_bytes(self.kind) >= log.config().gather_bytes {
+            QUIET_BUSY_FILES_ROOM.of(self.space.size)
+        } else {
+            0
         }
     }
 

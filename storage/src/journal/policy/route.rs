@@ -65,8 +65,9 @@ pub struct JournalConditions {
 }
 
 impl JournalConditions {
-    /// How a journal of this kind is written. io_uring wakes a thread for each buffered write. That
-    /// pays only if the write may well block, or if that would keep the shard from its other disks.
+    /// How a journal of this kind is written. A submitted write to the page cache wakes a thread.
+    /// That pays only if the write may well block, or if a block would keep the shard from its
+    /// other disks.
     #[inline]
     pub(super) fn write_mode(&self, kind: JournalKind) -> JournalWriteMode {
         if kind == JournalKind::Flushed || self.is_volume_behind || self.has_other_disks {

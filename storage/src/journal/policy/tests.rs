@@ -437,10 +437,48 @@ fn a_log_stores_what_lies_half_a_journal_back() {
 }
 
 #[test]
-fn while_the_volume_is_behind_a_busy_log_waits_for_the_page_cache_and_a_quiet_one_does_not() {
+fn a_short_slowness_of_the_volume_is_bridged_each_time() {
+    let mut bench = Bench::new(JournalKind::Cached, 1);
+    for _ in 0..2 {
+        bench.conditions.is_volume_behind = true;
+        bench.turn(Duration::ZERO);
+        bench.turn(SECOND);
+        for _ in 0..2 {
+            assert_eq!(bench.produce(0, 50_000), WriteRoute::Journal);
+            bench.write(50_200);
+            assert_eq!(bench.done(), JournalGroupProgress::Ended);
+        }
+        bench.conditions.is_volume_behind = false;
+        bench.turn(3 * SECOND);
+    }
+}
+
+#[test]
+fn in_a_stall_the_last_room_is_for_a_quiet_log_whose_direct_write_is_caught() {
+    let mut bench = Bench::new(JournalKind::Cached, 3);
+    bench.journal(0, 200);
+    bench.journal(1, SIZE * 6 / 10);
+    for caught in [0, 1] {
+        bench.logs[caught].log.write_all();
+        bench.logs[caught].log.take_ops(&mut Vec::new());
+    }
+    bench.journal(2, SIZE / 10);
+    bench.conditions.is_volume_behind = true;
+    bench.turn(Duration::ZERO);
+    let full = WriteRoute::Segment(BypassReason::JournalFull);
+    assert_eq!(bench.produce(2, 200), full, "it can use the page cache");
+    assert_eq!(bench.produce(1, 200), WriteRoute::Journal);
+    bench.policy.space.advance(SIZE / 7);
+    assert_eq!(bench.produce(1, 200), full, "it has had its share");
+    assert_eq!(bench.produce(0, 200), WriteRoute::Journal);
+}
+
+#[test]
+fn in_an_overload_a_busy_log_waits_for_the_page_cache_and_a_quiet_one_does_not() {
     let mut bench = Bench::new(JournalKind::Cached, 2);
     bench.conditions.is_volume_behind = true;
     bench.turn(Duration::ZERO);
+    bench.turn(BRIDGED_SPAN);
     assert_eq!(bench.produce(0, 50_000), WriteRoute::Journal);
     bench.write(50_200);
     assert_eq!(bench.done(), JournalGroupProgress::Ended, "the shard does not write by itself");
