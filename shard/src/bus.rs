@@ -12,6 +12,7 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use crate::clients::ClientSockets;
 use crate::lane::{LaneReceiver, LaneSender, lane};
 use crate::load::ShardLoad;
 use crate::seam::{self, Socket};
@@ -35,6 +36,7 @@ pub(crate) struct PeerShard {
     /// The connections that other shards have passed on to this one.
     arrivals: Mutex<Vec<Arrival>>,
     has_arrivals: AtomicBool,
+    pub(crate) clients: ClientSockets,
 }
 
 impl PeerShard {
@@ -113,6 +115,16 @@ impl<M: Send> Bus<M> {
         }
     }
 
+    /// What other threads can see of each shard.
+    pub(crate) fn peers(&self) -> Arc<[PeerShard]> {
+        Arc::clone(&self.peers)
+    }
+
+    /// The sockets of this shard's clients.
+    pub(crate) fn clients(&self) -> &ClientSockets {
+        &self.peers[self.me.index()].clients
+    }
+
     pub(crate) fn load_of(&self, shard: ShardId) -> &ShardLoad {
         &self.peers[shard.index()].load
     }
@@ -120,8 +132,9 @@ impl<M: Send> Bus<M> {
     /// Passes a new connection on to the least busy shard. Returns it if that is this shard.
     pub(crate) fn pass_on(&mut self, arrival: Arrival) -> Option<Arrival> {
         let shards = (0..self.shards()).map(|index| ShardId(index as u16));
-        let to = shards.min_by_key(|it| (self.load_of(*it).rank(), *it != self.me));
-        let to = to.expect("there is a shard");
+        let running = shards.filter(|shard| !self.peers[shard.index()].clients.is_refusing());
+        let to = running.min_by_key(|shard| (self.load_of(*shard).rank(), *shard != self.me));
+        let to = to.unwrap_or(self.me);
         self.load_of(to).add_connection();
         if to == self.me {
             return Some(arrival);

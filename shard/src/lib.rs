@@ -19,6 +19,7 @@
 pub mod buf;
 pub mod bus;
 pub mod cgroup;
+mod clients;
 mod clock;
 mod config;
 mod conn;

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 
+/// The listen backlog: how many connections may wait to be accepted on each socket of a shard.
+pub(crate) const LISTEN_BACKLOG: i32 = 1024;
 /// How long to wait for what an earlier process holds, and how often to try.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(500);
 const PREDECESSOR_LOOK: Duration = Duration::from_millis(5);

@@ -67,6 +67,19 @@ pub(crate) struct ListeningSocket {
     /// Its index in the configuration.
     pub(crate) index: usize,
     pub(crate) socket: Socket,
+    pub(crate) address: SocketAddr,
+}
+
+impl ListeningSocket {
+    /// Listens again after [another thread](crate::clients) has shut the socket down.
+    pub(crate) fn listen_again(&self) -> io::Result<()> {
+        let Some(socket) = self.socket.in_kernel() else { return Ok(()) };
+        // The socket has lost its port if the kernel had chosen that. Otherwise this call fails.
+        match socket.bind(&self.address.into()) {
+            Err(error) if error.kind() != io::ErrorKind::InvalidInput => Err(error),
+            _ => socket.listen(crate::net::LISTEN_BACKLOG),
+        }
+    }
 }
 
 /// The settings from `ShardConfig` that the running loop needs.

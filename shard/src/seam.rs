@@ -8,6 +8,7 @@ use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::ops::Deref;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use socket2::{Domain, Protocol, Type};
@@ -50,7 +51,8 @@ pub(crate) fn wall_ms() -> i64 {
 /// A stream socket, closed when dropped.
 #[derive(Debug)]
 pub(crate) enum Socket {
-    Kernel(socket2::Socket),
+    /// Shared only with [`ClientSockets`](crate::clients::ClientSockets), for a moment.
+    Kernel(Arc<socket2::Socket>),
     #[cfg(feature = "sim")]
     Simulated(sim::Socket),
 }
@@ -62,14 +64,23 @@ impl Socket {
         let domain = Domain::for_address(to);
         let socket = socket2::Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
         crate::net::set_common_options((&socket).into())?;
-        Ok(Socket::Kernel(socket))
+        Ok(Socket::Kernel(socket.into()))
     }
 
     /// Two sockets that are connected to each other.
     pub(crate) fn pair() -> io::Result<[Socket; 2]> {
         simulated!(sim::Socket::pair().map(|pair| pair.map(Socket::Simulated)));
         let (one, other) = socket2::Socket::pair(Domain::UNIX, Type::STREAM, None)?;
-        Ok([one, other].map(Socket::Kernel))
+        Ok([one, other].map(|socket| Socket::Kernel(socket.into())))
+    }
+
+    /// The kernel's socket, unless this one is simulated.
+    pub(crate) fn in_kernel(&self) -> Option<&Arc<socket2::Socket>> {
+        match self {
+            Socket::Kernel(socket) => Some(socket),
+            #[cfg(feature = "sim")]
+            Socket::Simulated(_) => None,
+        }
     }
 
     /// The descriptor that ring operations use.
@@ -105,7 +116,7 @@ impl Socket {
     /// The bytes in the send buffer that the peer has not acknowledged.
     pub(crate) fn unacknowledged_bytes(&self) -> usize {
         match self {
-            Socket::Kernel(socket) => crate::uring::unacknowledged_bytes(socket),
+            Socket::Kernel(socket) => crate::uring::unacknowledged_bytes(&**socket),
             #[cfg(feature = "sim")]
             Socket::Simulated(_) => 0,
         }
@@ -142,7 +153,7 @@ impl Socket {
 
 impl From<OwnedFd> for Socket {
     fn from(fd: OwnedFd) -> Socket {
-        Socket::Kernel(fd.into())
+        Socket::Kernel(Arc::new(fd.into()))
     }
 }
 

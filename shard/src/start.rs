@@ -13,11 +13,12 @@ use std::thread::JoinHandle;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::buf::BufferPool;
-use crate::bus::{self, Bus};
+use crate::bus::{self, Bus, PeerShard};
 use crate::config::{EventLoopHost, ReactorBackend, SHARDS_MAX, ShardConfig, ZeroCopy};
 use crate::epoll::{self, FileThreads};
 use crate::helper::{JobQueue, JobRunner, JobRunners, ThreadPool};
 use crate::mailbox::Mailbox;
+use crate::net::LISTEN_BACKLOG;
 use crate::probe::{self, EPOLL_COST, HostFinding};
 use crate::reactor::{ListeningSocket, Reactor, ReactorComponents, ShardLimits};
 use crate::seam::{self, simulated};
@@ -25,9 +26,6 @@ use crate::service::{Service, ShardId};
 use crate::turn::Shard;
 use crate::uring::{BufferConfig, Ring, RingConfig, run_in_background};
 use crate::{host_bare, host_glommio, placement};
-
-/// The listen backlog: how many connections may wait to be accepted on each listening socket.
-const LISTEN_BACKLOG: i32 = 1024;
 
 /// Whether this process has fallen back to epoll, and has logged the warning about it.
 static HAS_FALLEN_BACK: AtomicBool = AtomicBool::new(false);
@@ -56,7 +54,7 @@ pub enum StartError {
 
 /// Sends messages to shards from any thread.
 pub struct ShardSender<M> {
-    shards: usize,
+    peers: Arc<[PeerShard]>,
     post: Arc<dyn Fn(ShardId, M) + Send + Sync>,
     stop: Arc<dyn Fn() + Send + Sync>,
 }
@@ -64,7 +62,7 @@ pub struct ShardSender<M> {
 impl<M> Clone for ShardSender<M> {
     fn clone(&self) -> Self {
         ShardSender {
-            shards: self.shards,
+            peers: Arc::clone(&self.peers),
             post: Arc::clone(&self.post),
             stop: Arc::clone(&self.stop),
         }
@@ -72,10 +70,10 @@ impl<M> Clone for ShardSender<M> {
 }
 
 impl<M: Send + 'static> ShardSender<M> {
-    fn new(mailboxes: Arc<[Arc<Mailbox<M>>]>) -> ShardSender<M> {
+    fn new(mailboxes: Arc<[Arc<Mailbox<M>>]>, peers: Arc<[PeerShard]>) -> ShardSender<M> {
         let receivers = Arc::clone(&mailboxes);
         ShardSender {
-            shards: mailboxes.len(),
+            peers,
             post: Arc::new(move |to, message| receivers[to.index()].post(message)),
             stop: Arc::new(move || mailboxes.iter().for_each(|mailbox| mailbox.stop())),
         }
@@ -83,13 +81,24 @@ impl<M: Send + 'static> ShardSender<M> {
 
     /// A handle for a sender that knows only one kind of message, which `wrap` turns into an `M`.
     pub fn wrapping<N: 'static>(self, wrap: fn(N) -> M) -> ShardSender<N> {
-        let ShardSender { shards, post, stop } = self;
-        ShardSender { shards, post: Arc::new(move |to, message| post(to, wrap(message))), stop }
+        let ShardSender { peers, post, stop } = self;
+        ShardSender { peers, post: Arc::new(move |to, message| post(to, wrap(message))), stop }
     }
 
     /// How many shards there are.
     pub fn shards(&self) -> usize {
-        self.shards
+        self.peers.len()
+    }
+
+    /// Ends all accepted connections without the help of the shards, and returns their number. The
+    /// `stuck` shards get no new connections until they run again. If all shards are stuck, the
+    /// kernel refuses new connections meanwhile.
+    pub fn disconnect_clients(&self, stuck: &[ShardId]) -> usize {
+        // This comes first, because the clients reconnect at once.
+        for shard in stuck {
+            self.peers[shard.index()].clients.refuse_connections();
+        }
+        self.peers.iter().map(|peer| peer.clients.disconnect()).sum()
     }
 
     /// Sends a message; it arrives as one from the shard to itself.
@@ -114,11 +123,12 @@ pub struct ShardsHandle<M> {
 impl<M: Send + 'static> ShardsHandle<M> {
     pub(crate) fn new(
         mailboxes: Arc<[Arc<Mailbox<M>>]>,
+        peers: Arc<[PeerShard]>,
         threads: Vec<JoinHandle<io::Result<()>>>,
         local_addrs: Vec<SocketAddr>,
         backend: ReactorBackend,
     ) -> ShardsHandle<M> {
-        ShardsHandle { remote: ShardSender::new(mailboxes), threads, local_addrs, backend }
+        ShardsHandle { remote: ShardSender::new(mailboxes, peers), threads, local_addrs, backend }
     }
 
     /// The backend that the shards use.
@@ -230,6 +240,7 @@ where
     let mut threads = Vec::new();
     let mut gates = Vec::new();
     let buses = bus::connect::<S::Message>(config.shards, config.lane_capacity());
+    let peers = buses[0].peers();
     for (bus, helpers) in buses.into_iter().zip(helpers) {
         let id = bus.me();
         let mailbox = mailboxes[id.index()].clone();
@@ -260,7 +271,7 @@ where
         // If a thread has died since it reported, `join` notices that.
         let _ = gate.send(());
     }
-    Ok(ShardsHandle::new(mailboxes, threads, local_addrs, backend))
+    Ok(ShardsHandle::new(mailboxes, peers, threads, local_addrs, backend))
 }
 
 /// Starts the helper threads, and returns each shard's access to them.
@@ -345,7 +356,8 @@ fn listen(
             socket.listen(LISTEN_BACKLOG).map_err(|error| StartError::Listen(addr, error))?;
             let bound = socket.local_addr().ok().and_then(|bound| bound.as_socket());
             addr = bound.unwrap_or(addr);
-            own.push(ListeningSocket { index, socket: seam::Socket::Kernel(socket) });
+            let socket = seam::Socket::Kernel(socket.into());
+            own.push(ListeningSocket { index, socket, address: addr });
         }
         addrs.push(addr);
     }

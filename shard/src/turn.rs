@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use crate::buf::ReceiveChunk;
 use crate::conn::{Conn, ConnPhase, Conns, ReceiveState};
 use crate::load::{LoadMeter, ShardActivity};
-use crate::reactor::Reactor;
+use crate::reactor::{ListeningSocket, Reactor};
 use crate::seam::{self, Ring, RingBuffer, Socket};
 use crate::secure::{self, PlaintextSink};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
@@ -81,6 +81,7 @@ impl<S: Service> Shard<S> {
         self.reactor.clock.tick();
         self.service.start(&mut self.reactor);
         for listening in &self.reactor.listening {
+            self.reactor.bus.clients().listeners.insert(&listening.socket);
             for _ in 0..ACCEPTS_ARMED {
                 self.reactor.ring.accept(listening.index, listening.socket.descriptor());
             }
@@ -480,29 +481,44 @@ impl<S: Service> Shard<S> {
     }
 
     fn accepted(&mut self, listener: usize, result: io::Result<Socket>) {
-        if !matches!(&result, Err(error) if out_of_resources(error)) {
-            self.accept_again(listener);
-        }
         match result {
             Ok(socket) => {
+                self.accept_again(listener);
+                self.reactor.bus.clients().connections.insert(&socket);
                 if let Some((listener, socket)) = self.reactor.bus.pass_on((listener, socket)) {
                     self.admit(listener, socket);
                 }
             }
             Err(error) if out_of_resources(&error) => {
-                self.paused_listeners.push(listener);
-                self.resume_accept_at = Some(self.reactor.now() + ACCEPT_BACKOFF);
-                self.refuse("the process is out of file descriptors or memory");
+                self.pause_listener(listener, "the process is out of file descriptors or memory");
+            }
+            // Another thread has shut the listener down while this shard was stuck.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                self.reactor.bus.clients().note_running();
+                match self.listening(listener).listen_again() {
+                    Ok(()) => self.accept_again(listener),
+                    Err(_) => self.pause_listener(listener, "another process has taken the port"),
+                }
             }
             // The peer went away before it was accepted.
-            Err(_) => {}
+            Err(_) => self.accept_again(listener),
         }
     }
 
-    fn accept_again(&mut self, listener: usize) {
+    fn listening(&self, listener: usize) -> &ListeningSocket {
         let found = self.reactor.listening.iter().find(|listening| listening.index == listener);
-        let found = found.expect("a listener of this shard");
-        self.reactor.ring.accept(listener, found.socket.descriptor());
+        found.expect("a listener of this shard")
+    }
+
+    fn accept_again(&mut self, listener: usize) {
+        let descriptor = self.listening(listener).socket.descriptor();
+        self.reactor.ring.accept(listener, descriptor);
+    }
+
+    fn pause_listener(&mut self, listener: usize, why: &str) {
+        self.paused_listeners.push(listener);
+        self.resume_accept_at = Some(self.reactor.now() + ACCEPT_BACKOFF);
+        self.refuse(why);
     }
 
     fn admit(&mut self, listener: usize, socket: Socket) {

@@ -27,6 +27,8 @@ const COMMAND_LEND: u8 = b'Z';
 const LENT_BYTES: usize = 512 << 10;
 /// The service aborts all of its connections.
 const COMMAND_ABORT_ALL: u8 = b'X';
+/// The shard blocks for as long as the test holds [`Counts::obstacle`].
+const COMMAND_BLOCK: u8 = b'K';
 const RECEIVE_HEAD_BYTES: usize = 5;
 const RECEIVE_START: usize = 100;
 
@@ -43,6 +45,9 @@ struct Counts {
     /// The pool's bytes in use, and the bytes sent, at the end of the last turn.
     pool_bytes: AtomicUsize,
     sent: Mutex<SentBytes>,
+    obstacle: Mutex<()>,
+    /// The shard that has met the obstacle.
+    blocked: Mutex<Option<ShardId>>,
 }
 
 struct Echo {
@@ -101,6 +106,10 @@ impl Service for Echo {
                 reactor.send_slice(conn, chunk.slice(0..LENT_BYTES));
             }
             COMMAND_ABORT_ALL => self.live.iter().for_each(|conn| reactor.abort(*conn)),
+            COMMAND_BLOCK => {
+                *self.counts.blocked.lock().unwrap() = Some(reactor.shard());
+                drop(self.counts.obstacle.lock().unwrap());
+            }
             COMMAND_PAUSE => {
                 reactor.pause(conn);
                 self.paused.push((conn, reactor.now() + PAUSE));
@@ -595,7 +604,40 @@ fn assert_in_use(addr: SocketAddr) {
     assert!(error.to_string().contains("cannot listen on 127.0.0.1"), "{error}");
 }
 
+fn another_thread_sends_the_clients_of_a_stuck_shard_away(backend: ReactorBackend) {
+    let echo = |addr| {
+        let mut stream = connect(addr);
+        stream.write_all(b"hello").unwrap();
+        expect(&mut stream, b"hello");
+        stream
+    };
+    for shards in [1, 2] {
+        let (handle, counts, addr) = serve(backend, |config| config.shards = shards);
+        let mut streams = Vec::from_iter((0..4).map(|_| echo(addr)));
+        let obstacle = counts.obstacle.lock().unwrap();
+        streams[0].write_all(&[COMMAND_BLOCK]).unwrap();
+        wait_until("the block", || counts.blocked.lock().unwrap().is_some());
+        let stuck = counts.blocked.lock().unwrap().unwrap();
+
+        assert_eq!(handle.remote().disconnect_clients(&[stuck]), streams.len());
+        for stream in &mut streams {
+            assert_eq!(stream.read(&mut [0]).unwrap(), 0);
+        }
+        if shards == 1 {
+            assert_eq!(TcpStream::connect(addr).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+        } else {
+            (0..20).for_each(|_| drop(echo(addr)));
+        }
+
+        drop(obstacle);
+        wait_until("the listener", || TcpStream::connect(addr).is_ok());
+        (0..20).for_each(|_| drop(echo(addr)));
+        finish(handle);
+    }
+}
+
 on_each_backend!(
+    another_thread_sends_the_clients_of_a_stuck_shard_away,
     bytes_come_back_on_the_bare_host,
     closing_sends_what_was_queued_before,
     copied_and_referenced_output_keeps_its_order,

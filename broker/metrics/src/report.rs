@@ -226,6 +226,8 @@ fn membership(text: &mut PrometheusText, snapshots: &[ShardSnapshot], status: &P
         help,
         u64::from(status.write_health.problem().is_some()),
     );
+    let help = "Connections that were closed to send their clients away from a stuck shard.";
+    text.counter("ringlog_stuck_shard_disconnects_total", help, status.disconnected_from_stuck);
     let help = "1 while this node waits for DNS caches to learn its new IP address.";
     text.gauge("ringlog_cluster_address_is_new", help, u64::from(status.new_address.is_some()));
     let help = "Problems in /health about missing retention settings or unenforced ACLs.";

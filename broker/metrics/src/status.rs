@@ -226,6 +226,8 @@ pub struct ProcessStatus {
     pub reached_brokers: Vec<i32>,
     /// Whether the broker can write.
     pub write_health: WriteHealth,
+    /// The connections that were closed because a shard was stuck.
+    pub disconnected_from_stuck: u64,
     /// All zero if the container has never had a CPU limit.
     pub cpu_limit: CpuLimitStatus,
     /// The limits of the container that were lowered below what the node has taken at its start.

@@ -73,13 +73,16 @@ pub(crate) fn start_shards<S: Service>(
     };
     // Some processes get short queues between shards, so that even a light load fills them.
     let lane_messages = super::random().pick(&[2, 16, config.lane_messages]);
-    for bus in bus::connect(config.shards, lane_messages) {
+    let buses = bus::connect(config.shards, lane_messages);
+    let peers = buses[0].peers();
+    for bus in buses {
         let id = bus.me();
         let mut listening = Vec::new();
         for (index, address) in addresses.iter_mut().enumerate() {
             let (socket, bound) = Socket::listen(address.port());
             *address = bound;
-            listening.push(ListeningSocket { index, socket: seam::Socket::Simulated(socket) });
+            let socket = seam::Socket::Simulated(socket);
+            listening.push(ListeningSocket { index, socket, address: bound });
         }
         let mailbox = Arc::new(Mailbox::new()?);
         let pool = BufferPool::new("chunks", config.memory)?;
@@ -100,7 +103,7 @@ pub(crate) fn start_shards<S: Service>(
         });
     }
     // The simulated ring behaves like io_uring.
-    Ok(ShardsHandle::new(mailboxes.into(), Vec::new(), addresses, ReactorBackend::IoUring))
+    Ok(ShardsHandle::new(mailboxes.into(), peers, Vec::new(), addresses, ReactorBackend::IoUring))
 }
 
 impl World {

@@ -1,7 +1,7 @@
 //! A set of connections that share a memory budget, under the rules of the brokers' listeners. The
 //! controller has one such set for the cluster's nodes and one for all other clients.
 
-use ringlog_net::input::{INPUT_SMALL, InputLimit, RequestMemory};
+use ringlog_net::input::{INPUT_SMALL, InputLimit, NextInput, RequestMemory};
 use ringlog_net::session::{ClientSession, StallReason};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, Reactor};
@@ -67,15 +67,14 @@ impl ConnectionGroup {
     ) {
         let limit = self.input_limit(stashed);
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        let stall = if is_full(session) {
-            StallReason::Responses
-        } else if self.input.must_wait(conn, session, limit) {
-            self.input.queue(reactor.now(), conn, session, limit);
-            StallReason::Input
-        } else {
-            return;
+        // The controller takes a complete request only when the one before it is answered.
+        let can_begin = session.missing_bytes() > 0;
+        let stall = match self.input.review(reactor.now(), conn, session, can_begin, limit) {
+            NextInput::Receive => return,
+            NextInput::AwaitEarlierRequests => StallReason::Responses,
+            NextInput::AwaitMemory(_) => StallReason::Input,
         };
-        self.sessions.entry(conn).and_modify(|session| session.stalled = Some(stall));
+        session.stalled = Some(stall);
         reactor.pause(conn);
     }
 
@@ -100,8 +99,8 @@ impl ConnectionGroup {
         let frame = input[from + SIZE_BYTES..from + size].to_vec();
         // A copy of the rest frees the buffer, of which the budget no longer counts the frame.
         session.keep(&input[from + size..]);
-        session.input_seen = Default::default();
-        self.input.handled(conn);
+        session.end_arrival();
+        self.input.end_overdraft(conn);
         self.input.count(conn, session, input.len() - from);
         if !is_full(session)
             && session.stalled.take_if(|why| *why == StallReason::Responses).is_some()

@@ -392,7 +392,10 @@ impl MembershipThread {
                 .collect();
             watchdog.tick(reactor, &shards.dirs, image, &full);
             shards.offline.set_write_health(watchdog.write_health());
-            start.status.lock().write_health = watchdog.write_health();
+            let disconnected = watchdog.disconnect_clients(&shards.remote, image);
+            let mut status = start.status.lock();
+            status.write_health = watchdog.write_health();
+            status.disconnected_from_stuck += disconnected as u64;
         }
         let sources = ConfigSources { image, statics: &start.statics, node_id: start.node_id };
         let cordoned = shards.dirs.open.iter().filter(|dir| is_cordoned(sources, &dir.path));

@@ -14,18 +14,22 @@ use ringlog_dirs::log_dirs::{DOWN, LogDirs};
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::cluster::directories::FitBrokers;
-use ringlog_metadata::cluster::write_health::{SymptomTimers, WriteHealth, WriteProgress};
+use ringlog_metadata::cluster::write_health::{
+    ClientDisconnection, SymptomTimers, WriteHealth, WriteProgress,
+};
 use ringlog_net::link::{LinkDestination, OutgoingLink};
 use ringlog_partition::datadir::RESERVE;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::process::ThreadInfo;
-use ringlog_shard::{CloseReason, ConnId, JobQueue};
+use ringlog_shard::{CloseReason, ConnId, JobQueue, ShardSender};
 use ringlog_storage::DiskErrorKind;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_wire::{Address, Uuid};
 
-use crate::membership::handle::{ClusterHandle, MembershipMessage, MembershipReactor, TICK};
+use crate::membership::handle::{
+    ClusterHandle, ClusterNotice, MembershipMessage, MembershipReactor, TICK,
+};
 
 /// A broker that takes longer to answer does not count as fit.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,6 +59,7 @@ pub struct WriteHealthWatchdog {
     probe: usize,
     threads: BTreeMap<ShardId, ThreadInfo>,
     peers: BTreeMap<i32, ProbedPeer>,
+    disconnection: ClientDisconnection,
     /// Whether more partitions may be ready to be handed over before the next tick.
     pub has_news: bool,
 }
@@ -75,6 +80,7 @@ impl WriteHealthWatchdog {
             probe: shards,
             threads: BTreeMap::new(),
             peers: BTreeMap::new(),
+            disconnection: ClientDisconnection::new(shards),
             has_news: false,
         }
     }
@@ -97,6 +103,7 @@ impl WriteHealthWatchdog {
     /// Takes a shard's pulse.
     pub fn pulse(&mut self, shard: ShardId, thread: ThreadInfo, writes: &[WriteProgress]) {
         self.threads.insert(shard, thread);
+        self.disconnection.pulse(shard);
         for (disk, writes) in self.disks.iter_mut().zip(writes) {
             disk.symptoms.pulse(shard.index(), *writes);
         }
@@ -187,6 +194,28 @@ impl WriteHealthWatchdog {
                 (false, _) => {}
             }
         }
+    }
+
+    /// Closes the clients' connections if stuck shards would keep them waiting. Call it after
+    /// [`WriteHealthWatchdog::tick`]. Returns how many it has closed.
+    pub fn disconnect_clients(
+        &mut self,
+        shards: &ShardSender<ClusterNotice>,
+        image: &MetadataImage,
+    ) -> usize {
+        let can_leave = self.write_health().is_down() && !self.fit_brokers().is_empty();
+        let led_partitions = can_leave.then(|| {
+            let partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
+            partitions.filter(|partition| partition.leader == self.node_id).count()
+        });
+        let Some(stuck) = self.disconnection.tick(led_partitions) else { return 0 };
+        let connections = shards.disconnect_clients(&stuck);
+        tracing::warn!(
+            stuck_shards = stuck.len(),
+            connections,
+            "this broker has closed its connections, so that its clients find the new leaders"
+        );
+        connections
     }
 
     /// Asks each other broker once a second, for as long as this one cannot write.

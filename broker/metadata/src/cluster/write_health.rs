@@ -7,6 +7,7 @@
 //! Silence is counted in the ticks of the membership thread and not in time, so a pause of the
 //! whole process counts as one tick.
 
+use ringlog_ids::ShardId;
 pub use ringlog_wire::api::describe_log_dirs::WriteHealth;
 
 /// After this many ticks without a pulse, the broker does not offer to take partitions. That is
@@ -116,6 +117,102 @@ impl SymptomTimers {
             _ if silent_ticks >= STALLED_TICKS => WriteHealth::Stalled,
             _ if self.full_ticks >= FULL_TICKS => WriteHealth::Full,
             _ => WriteHealth::Doubtful,
+        }
+    }
+}
+
+/// Decides when a broker with a stuck shard closes the connections of its clients.
+///
+/// A request that waits for a stuck shard is never answered, and holds up the later requests of its
+/// connection. A client looks for the new leaders only when that connection ends. But it would come
+/// straight back if the leaders had not moved yet. So the broker closes the connections when its
+/// situation has been the same for a whole tick, and again after each change.
+#[derive(Debug, Default)]
+pub struct ClientDisconnection {
+    /// For each shard, the ticks since its last pulse of any kind.
+    silent_ticks: Vec<u32>,
+    at_last_tick: Option<StuckBroker>,
+    at_last_disconnection: Option<StuckBroker>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct StuckBroker {
+    shards: Vec<ShardId>,
+    led_partitions: usize,
+}
+
+impl ClientDisconnection {
+    /// A broker whose `shards` all run.
+    pub fn new(shards: usize) -> ClientDisconnection {
+        ClientDisconnection { silent_ticks: vec![0; shards], ..ClientDisconnection::default() }
+    }
+
+    /// Notes that a shard runs.
+    pub fn pulse(&mut self, shard: ShardId) {
+        self.silent_ticks[shard] = 0;
+    }
+
+    /// Call it once a second. `led_partitions` is the number of partitions that the broker still
+    /// leads, if it is down and another broker is fit. Otherwise its clients have nowhere to go.
+    /// Returns the stuck shards if the connections are to be closed now.
+    pub fn tick(&mut self, led_partitions: Option<usize>) -> Option<Vec<ShardId>> {
+        let mut shards = Vec::new();
+        for (shard, ticks) in ShardId::enumerate(&mut self.silent_ticks) {
+            *ticks += 1;
+            if *ticks >= STALLED_TICKS {
+                shards.push(shard);
+            }
+        }
+        if shards.is_empty() {
+            self.at_last_disconnection = None;
+        }
+        let Some(led_partitions) = led_partitions.filter(|_| !shards.is_empty()) else {
+            self.at_last_tick = None;
+            return None;
+        };
+        let now = Some(StuckBroker { shards: shards.clone(), led_partitions });
+        let has_settled = std::mem::replace(&mut self.at_last_tick, now.clone()) == now;
+        if !has_settled || self.at_last_disconnection == now {
+            return None;
+        }
+        self.at_last_disconnection = now;
+        Some(shards)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The ticks, counted from 1, at which a broker whose second shard is silent closes its
+    /// connections. `led` has the argument of each tick from the sixth on.
+    fn disconnections(led: &[Option<usize>]) -> Vec<usize> {
+        let mut rule = ClientDisconnection::new(2);
+        let mut ticks = Vec::new();
+        for (tick, led) in (1..).zip([None; 5].iter().chain(led)) {
+            rule.pulse(ShardId(0));
+            if let Some(stuck) = rule.tick(*led) {
+                assert_eq!(stuck, [ShardId(1)]);
+                ticks.push(tick);
+            }
+        }
+        ticks
+    }
+
+    #[test]
+    fn clients_are_disconnected_once_after_each_move_of_the_leaders() {
+        assert_eq!(disconnections(&[Some(9), Some(0), Some(0), Some(0)]), [8]);
+        assert_eq!(disconnections(&[Some(9), Some(9), Some(9), Some(1), Some(1)]), [7, 10]);
+        assert_eq!(disconnections(&[None; 20]), [0; 0], "no other broker can serve them");
+        assert_eq!(disconnections(&[Some(1), Some(1), None, Some(1), Some(1)]), [7]);
+    }
+
+    #[test]
+    fn a_broker_whose_shards_run_keeps_its_clients() {
+        let mut rule = ClientDisconnection::new(1);
+        for _ in 0..20 {
+            rule.pulse(ShardId(0));
+            assert_eq!(rule.tick(Some(0)), None);
         }
     }
 }

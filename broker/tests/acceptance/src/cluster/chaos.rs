@@ -305,6 +305,10 @@ fn play(
         promises
             .note(&format!("stall, {} × {fault:?}", seconds.len()), format!("{} s", spread.text()));
     }
+    if let Some(seconds) = stalls.get(&Fault::FrozenDisk) {
+        let longest = seconds.iter().copied().fold(0.0, f64::max);
+        promises.of_speed(|it| it.at_most("longest stall at a frozen disk", longest, 15.0, "s"));
+    }
     if s3.is_some() {
         await_uploads(&mut cluster, promises)?;
     }
@@ -398,6 +402,7 @@ fn await_takeover(
     step: &ChaosStep,
     witness: u8,
 ) -> Result<(), Failure> {
+    let began = Instant::now();
     let took = cluster.wait_until("the other brokers lead all partitions", |cluster| {
         let mut left = cluster.partitions_at(witness)?;
         left.retain(|it| it.leader.is_none_or(|leader| leader == step.victim));
@@ -406,7 +411,9 @@ fn await_takeover(
         require(left.is_empty(), format!("these are left: {left:?}"))
     })?;
     println!("    the other brokers led all partitions after {took:.1?}");
-    workload.await_progress(cluster)
+    workload.await_progress(cluster)?;
+    println!("    all clients had gone on after {:.1?}", began.elapsed());
+    Ok(())
 }
 
 fn restart_each(cluster: &mut Cluster<'_>, fault: Fault) -> Result<(), Failure> {
