@@ -414,7 +414,7 @@ impl Server {
         let shards =
             std::mem::take(&mut *self.shared.stopped.lock().expect("the shards have ended"));
         let is_complete = shards.len() == self.shared.config.shards;
-        let logs = close_logs(&self.shared.dirs, shards);
+        let logs = close_logs(&self.shared.dirs, shards, is_complete);
         // The lock must outlast the last write.
         let _lock = self.membership.lock();
         self.membership.join().and(finish(&self.shared, &logs, is_complete))

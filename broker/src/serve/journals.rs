@@ -7,8 +7,13 @@
 //! say which file has lost writes. The replay is then repeated with a flush of each file, as it is
 //! done from the beginning on a system whose flush of a volume is not reliable, and for a log that
 //! is linked to another volume.
+//!
+//! The cached journals promise nothing in a power cut. So they are emptied before that flush, as
+//! soon as the device has their records, and the flush does not write them. A repeated replay then
+//! has only the flushed journals.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
@@ -146,6 +151,8 @@ fn needs_entries(dir: &LogDir, name: &str, entries: &[JournalEntry<'_>]) -> anyh
 pub(super) struct ReplayedJournals {
     /// The logs that had entries.
     pub logs: BTreeSet<(Uuid, i32)>,
+    /// The segments into which entries were written.
+    segments: BTreeSet<PathBuf>,
     /// The logs whose segments could not be written. They stay closed until that succeeds with the
     /// copy of their entries. If there was no memory for a copy, they wait for the next start.
     pub stranded: BTreeMap<(Uuid, i32), Option<Arc<LeftoverEntries>>>,
@@ -211,11 +218,15 @@ fn restore(
     }
     for &name in files.journals.keys() {
         let mut logs = BTreeMap::<_, Vec<LogReplay<'_>>>::new();
+        // A repeated replay, and that of records which must survive a power cut, write every byte.
+        let skips_stored = flush == ReplayFlush::Volume && name.kind == JournalKind::Cached;
         let damage = read(&dir.data, &files, name, |portion| {
             for (&log, entries) in &portion {
                 replicas.check_not_moved(dir, log.0, log.1, entries)?;
                 let places = places.get(&log).into_iter().flatten();
-                logs.entry(log).or_insert_with(|| places.map(LogReplay::new).collect());
+                logs.entry(log).or_insert_with(|| {
+                    places.map(|place| LogReplay::new(place, skips_stored)).collect()
+                });
             }
             let work = logs.iter_mut().filter_map(|(log, it)| Some((it, portion.get(log)?)));
             threads::map(DISK_THREADS, work.collect(), |(replays, entries)| {
@@ -232,7 +243,7 @@ fn restore(
             name,
             &logs,
             JournalDamage {
-                lost_bytes: if files.is_listed { damage.lost_bytes } else { 0 },
+                lost_bytes: if files.listed.contains(&name) { damage.lost_bytes } else { 0 },
                 ..damage
             },
         );
@@ -241,8 +252,9 @@ fn restore(
 }
 
 impl<'a> LogReplay<'a> {
-    fn new(&(name, recovery_point): &(&'a str, i64)) -> Self {
-        LogReplay { name, recovery_point, restored: RestoredEntries::default(), result: Ok(()) }
+    fn new(&(name, recovery_point): &(&'a str, i64), skips_stored: bool) -> Self {
+        let restored = RestoredEntries { skips_stored, ..RestoredEntries::default() };
+        LogReplay { name, recovery_point, restored, result: Ok(()) }
     }
 
     fn write(&mut self, dir: &LogDir, entries: &[JournalEntry<'_>]) {
@@ -281,6 +293,7 @@ impl ReplayedJournals {
         {
             let LogReplay { name: partition, restored, result, .. } = replay;
             bytes += restored.bytes;
+            self.segments.extend(restored.segments(Path::new(partition)));
             if let Err(error) = result {
                 tracing::error!(partition, %error, "the journal cannot be replayed");
                 self.stranded.insert(*log, None);
@@ -330,7 +343,12 @@ fn restore_durably(
     let has_crashed = root.clean.is_none() && !listing.found.partitions.is_empty();
     if has_crashed && dir.volume.is_sync_reliable() {
         let replayed = restore(dir, root, listing, replicas, ReplayFlush::Volume)?;
-        match dir.volume.sync() {
+        let spared = if replayed.stranded.is_empty() {
+            journal_files::spare_next_flush(&dir.data, Vec::from_iter(replayed.segments.clone()))
+        } else {
+            Ok(())
+        };
+        match spared.and_then(|()| dir.volume.sync()) {
             Ok(()) => {
                 return Ok(ReplayedJournals {
                     flushed_volume: Some(Arc::clone(&dir.volume)),

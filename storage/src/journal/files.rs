@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use ringlog_wire::Uuid;
 
 use super::JournalKind;
+use super::policy::WORTHWHILE_BYTES;
 use crate::ops::{Disk, DiskError, DiskErrorKind};
 
 /// The directory of the journals. Older versions advise moving an unknown directory away, so its
@@ -32,6 +33,12 @@ impl JournalName {
     /// The path of the file with this number, relative to the data directory.
     pub fn path(&self, number: impl std::fmt::Display) -> String {
         format!("{DIR}/{}.{:016x}.{number}.{}", self.shard, self.salt, self.kind.name())
+    }
+
+    /// The journal that has a file with this [path](JournalName::path).
+    fn of_path(path: &str) -> Option<JournalName> {
+        let name = path.rsplit('/').next()?;
+        JournalName::parse(&Vec::from_iter(name.split('.')))
     }
 
     fn parse(parts: &[&str]) -> Option<JournalName> {
@@ -107,9 +114,9 @@ pub struct JournalFiles {
     pub journals: BTreeMap<JournalName, Vec<String>>,
     /// The era of each partition's newest fence, by topic id and index.
     pub fences: BTreeMap<(Uuid, i32), u64>,
-    /// Whether [`LIST`] exists. Without it, a gap in a journal is no damage: a removal was cut
-    /// short, or the operator has given a file up.
-    pub is_listed: bool,
+    /// The journals that [`LIST`] names. In any other, a gap is no damage: a removal was cut short,
+    /// or the operator has given a file up.
+    pub listed: BTreeSet<JournalName>,
     /// The paths of the journals that are listed and do not exist.
     pub missing: Vec<String>,
     /// The names in [`DIR`] that this version does not know.
@@ -128,7 +135,7 @@ impl JournalFiles {
 
     /// Sorts the `names` in [`DIR`]. `listed` is the content of [`LIST`].
     pub fn of(names: Vec<String>, listed: &[u8]) -> JournalFiles {
-        let mut files = JournalFiles { is_listed: !listed.is_empty(), ..JournalFiles::default() };
+        let mut files = JournalFiles::default();
         for name in names {
             let parts: Vec<_> = name.split('.').collect();
             if let Some(JournalFence { topic, partition, era }) = JournalFence::parse(&parts) {
@@ -142,6 +149,7 @@ impl JournalFiles {
         }
         let found: BTreeSet<_> = files.journals.values().flatten().collect();
         files.missing = String::from_utf8_lossy(listed).lines().map(String::from).collect();
+        files.listed = files.missing.iter().filter_map(|path| JournalName::of_path(path)).collect();
         files.missing.retain(|path| !found.contains(path));
         files
     }
@@ -159,6 +167,41 @@ pub fn create(disk: &mut dyn Disk, names: &[JournalName]) -> Result<(), DiskErro
     disk.sync_dir("".as_ref())?;
     let list: String = paths().map(|path| path + "\n").collect();
     disk.replace(LIST.as_ref(), list.as_bytes())
+}
+
+/// Whether to [empty the cached journals](empty_cached) before a flush of the volume, if that takes
+/// a separate write-back of this many `segments`.
+///
+/// # Errors
+/// The disk fails.
+pub fn is_worth_emptying(disk: &mut dyn Disk, segments: usize) -> Result<bool, DiskError> {
+    let files = or_nothing(disk.list(DIR.as_ref()))?;
+    let bytes: u64 = files.iter().filter(|file| is_cached(&file.name)).map(|file| file.size).sum();
+    Ok(bytes > WORTHWHILE_BYTES * segments as u64)
+}
+
+/// Empties the cached journals of a broker that no longer writes them, so that a flush of the
+/// volume does not write their records a second time. The device must have those records in their
+/// segments. They need not be flushed, because these journals do not survive a power loss either.
+///
+/// # Errors
+/// The disk fails. What remains can be replayed again.
+pub fn empty_cached(disk: &mut dyn Disk) -> Result<(), DiskError> {
+    // A start must not take half-emptied journals for damaged ones.
+    let listed = or_nothing(disk.read_file(LIST.as_ref()))?;
+    let listed = String::from_utf8_lossy(&listed);
+    let kept = listed.lines().filter(|path| !is_cached(path));
+    disk.replace(LIST.as_ref(), String::from_iter(kept.flat_map(|path| [path, "\n"])).as_bytes())?;
+    for file in disk.list(DIR.as_ref())? {
+        if is_cached(&file.name) && file.size > 0 {
+            disk.truncate(&Path::new(DIR).join(&file.name), 0)?;
+        }
+    }
+    Ok(())
+}
+
+fn is_cached(path: &str) -> bool {
+    JournalName::of_path(path).is_some_and(|name| name.kind == JournalKind::Cached)
 }
 
 /// Removes all journals and fences durably, and leaves [`DIR`] empty if it exists. The segments

@@ -35,7 +35,10 @@ mod replay;
 mod tests;
 
 pub use fences::JournalFences;
-pub use files::{DIR, FILES, JournalFence, JournalFiles, JournalName, LIST, create, remove};
+pub use files::{
+    DIR, FILES, JournalFence, JournalFiles, JournalName, LIST, create, empty_cached,
+    is_worth_emptying, remove,
+};
 pub use frame::{ENTRY_HEADER_BYTES, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader, JournalEntry};
 pub use policy::{
     BypassReason, FRAME_BYTES_MAX, FileJob, FramePlacement, JournalConditions, JournalFileAction,

@@ -5,16 +5,18 @@
 //! journal, and an interrupted replay can be repeated.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
 
 use super::{JournalEntry, JournalFence};
-use crate::ops::{Disk, DiskError, DiskErrorKind};
+use crate::ops::{BLOCK_BYTES, Disk, DiskError, DiskErrorKind};
 use crate::segment::{file_name, parse_name};
 
 /// Adjacent entries are joined until a write has this many bytes.
 const WRITE_BYTES: usize = 1 << 20;
+/// A smaller write is not worth the read that could show it to be unnecessary.
+const COMPARED_BYTES_MIN: usize = 16 << 10;
 
 /// Keeps the `entries` that a replay has to write into the log whose directory has the files
 /// `names`. Returns the base offsets of the segments that such entries need, and that have no file.
@@ -60,6 +62,32 @@ fn is_unwritten(
     Ok(same < found.len() && found[same..].iter().all(|byte| *byte == 0))
 }
 
+/// Writes `bytes` at the position `at`, except for the beginning that the segment has already. A
+/// journal keeps all entries from its oldest needed one on, so the logs have stored many of them.
+fn write_what_is_missing(
+    disk: &mut dyn Disk,
+    path: &Path,
+    at: u64,
+    bytes: &[u8],
+) -> Result<(), DiskError> {
+    let mut present = 0;
+    if bytes.len() >= COMPARED_BYTES_MIN {
+        let mut found = vec![0; bytes.len()];
+        // A write may cure a block that cannot be read.
+        let read = disk.read_at(path, at, &mut found).unwrap_or(0);
+        let block_bytes = BLOCK_BYTES as usize;
+        let blocks = found[..read].chunks(block_bytes).zip(bytes.chunks(block_bytes));
+        present = blocks
+            .take_while(|(found, wanted)| found == wanted)
+            .map(|(found, _)| found.len())
+            .sum();
+    }
+    if present == bytes.len() {
+        return Ok(());
+    }
+    disk.write_at(path, at + present as u64, &bytes[present..])
+}
+
 /// Gives the `entries` of a segment that somebody has renamed to the file that begins with its base
 /// offset. That log will not open, and has all its records once the file has its old name.
 fn follow_renames(
@@ -88,7 +116,10 @@ fn follow_renames(
 /// What has become of one log's entries that were not flushed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RestoredEntries {
-    /// The bytes that were written.
+    /// Whether bytes that a segment has already are not written again. That is not safe after a
+    /// failed flush, because the device may then return bytes that it has not stored.
+    pub skips_stored: bool,
+    /// The bytes that were written, or were found to be there.
     pub bytes: u64,
     /// The base offsets of the segments that were written.
     pub written: BTreeSet<i64>,
@@ -129,13 +160,22 @@ impl RestoredEntries {
         let mut joined = Vec::new();
         for entries in entries.chunk_by(|one, next| one.base_offset == next.base_offset) {
             let path = dir.join(file_name(entries[0].base_offset, "log"));
-            self.written.insert(entries[0].base_offset);
+            if self.written.insert(entries[0].base_offset) && self.skips_stored {
+                // After a failed write-back, the page cache has bytes that the disk lacks. A write
+                // would keep its neighbours there, so they are dropped before the first one.
+                self.skips_stored = disk.forget(&path).is_ok();
+            }
             for (index, entry) in entries.iter().enumerate() {
                 joined.extend_from_slice(entry.bytes);
                 let end = u64::from(entry.position) + entry.bytes.len() as u64;
                 let next = entries.get(index + 1).map(|it| u64::from(it.position));
                 if next != Some(end) || joined.len() >= WRITE_BYTES {
-                    disk.write_at(&path, end - joined.len() as u64, &joined)?;
+                    let at = end - joined.len() as u64;
+                    if self.skips_stored {
+                        write_what_is_missing(disk, &path, at, &joined)?;
+                    } else {
+                        disk.write_at(&path, at, &joined)?;
+                    }
                     self.bytes += joined.len() as u64;
                     joined.clear();
                 }
@@ -149,7 +189,12 @@ impl RestoredEntries {
     /// # Errors
     /// As for [`RestoredEntries::write`].
     pub fn flush(&self, disk: &mut dyn Disk, dir: &Path) -> Result<(), DiskError> {
-        self.written.iter().try_for_each(|base| disk.sync(&dir.join(file_name(*base, "log"))))
+        self.segments(dir).try_for_each(|path| disk.sync(&path))
+    }
+
+    /// The paths of the segments that were written, for the log in `dir`.
+    pub fn segments(&self, dir: &Path) -> impl Iterator<Item = PathBuf> {
+        self.written.iter().map(move |base| dir.join(file_name(*base, "log")))
     }
 }
 

@@ -131,10 +131,8 @@ fn the_replay_touches_no_flushed_segment_and_creates_none() {
         let entries = entries.map(|(base, end, position)| entry(base, end, position, b"ab"));
         let mut restored = RestoredEntries::default();
         restored.write(&mut disk, dir, recovery_point, entries.into()).unwrap();
-        assert_eq!(
-            restored,
-            RestoredEntries { bytes: 6, written: [10].into(), missing: [20].into() }
-        );
+        let (written, missing) = ([10].into(), [20].into());
+        assert_eq!(restored, RestoredEntries { bytes: 6, written, missing, skips_stored: false });
         let found = [0, 10, 20].map(|base| disk.content(&path(base, "log")));
         assert_eq!(found, [Some(&b"...."[..]), Some(b".abab\0ab"), None]);
     }

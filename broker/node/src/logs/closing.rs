@@ -9,7 +9,8 @@
 //! A log that is linked to another volume takes no part in this, and flushes each of its files.
 //!
 //! The journals are removed, and the recovery points move, only afterwards. So a power cut at any
-//! point leads to a replay, and to a scan from the old recovery point.
+//! point leads to a replay, and to a scan from the old recovery point. Only the cached journals,
+//! which promise nothing in a power cut, are emptied before the first flush could write them.
 //!
 //! Invariant: a file is put in place only when all data that it describes is durable, and it is
 //! renamed only when it is durable itself.
@@ -19,9 +20,11 @@
 //! but the entries below the old recovery point get the bytes that they had. Recovery uses no other
 //! entry, and rebuilds an index that does not decode.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use ringlog_dirs::blocking::{BlockingDisk, disk_error, partition_dir};
+use ringlog_dirs::journal_files;
 use ringlog_dirs::log_dirs::{LogDir, LogDirs};
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_shard::fs::{DataDir, REPLACEMENT_SUFFIX, Volume};
@@ -50,6 +53,8 @@ struct ClosingDisk {
     disk: BlockingDisk,
     /// Whether the flush of the volume can stand for the flush of a segment and of its name.
     trusts_volume: bool,
+    /// The segments that have got records from the memory.
+    written: BTreeSet<PathBuf>,
     replaced: Vec<PathBuf>,
     overwritten: Vec<(PathBuf, Vec<u8>)>,
     removed: Vec<PathBuf>,
@@ -62,6 +67,7 @@ impl ClosingDisk {
         ClosingDisk {
             disk: BlockingDisk(data),
             trusts_volume,
+            written: BTreeSet::new(),
             replaced: Vec::new(),
             overwritten: Vec::new(),
             removed: Vec::new(),
@@ -127,6 +133,9 @@ impl Disk for ClosingDisk {
     }
 
     fn write_at(&mut self, path: &Path, at: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        if !bytes.is_empty() {
+            self.written.insert(path.to_owned());
+        }
         self.disk.write_at(path, at, bytes)
     }
 
@@ -212,15 +221,15 @@ impl ClosingLog {
         let Err(error) = result else { return ClosedLog { needs_journal: false, ..log } };
         let partition = partition_dir(&log.end.topic, log.end.partition);
         tracing::error!(partition, %error, "the log could not be closed cleanly");
-        log.end.high_watermark = log.end.high_watermark.min(old_recovery_point);
+        // The high watermark stays, so that the next start can tell which records it lacks.
         log.end.flushed = old_recovery_point;
         ClosedLog { clean: false, ..log }
     }
 }
 
-/// Closes the logs that the `shards` have left. It blocks, and starts threads, so the calling
-/// thread should not be pinned.
-pub fn close_logs(dirs: &LogDirs, shards: Vec<StoppedShard>) -> Vec<ClosedLog> {
+/// Closes the logs that the `shards` have left. `is_complete` says that no shard is missing. It
+/// blocks, and starts threads, so the calling thread should not be pinned.
+pub fn close_logs(dirs: &LogDirs, shards: Vec<StoppedShard>, is_complete: bool) -> Vec<ClosedLog> {
     let mut closed = Vec::new();
     let mut by_dir: Vec<_> = dirs.open.iter().map(|dir| (dir, Vec::new())).collect();
     for StoppedShard { open, unopened } in shards {
@@ -229,12 +238,15 @@ pub fn close_logs(dirs: &LogDirs, shards: Vec<StoppedShard>) -> Vec<ClosedLog> {
             by_dir[replica.dir.index()].1.push(replica);
         }
     }
-    let of_dirs = threads::map(by_dir.len(), by_dir, |(dir, logs)| close_dir(dir, logs));
+    let others_need_journal = !is_complete || closed.iter().any(|log| log.needs_journal);
+    let of_dirs =
+        threads::map(by_dir.len(), by_dir, |(dir, logs)| close_dir(dir, logs, others_need_journal));
     closed.extend(of_dirs.into_iter().flatten());
     closed
 }
 
-fn close_dir(dir: &LogDir, logs: Vec<LocalReplica>) -> Vec<ClosedLog> {
+/// `others_need_journal` says that a journal may have the only copy of records of another log.
+fn close_dir(dir: &LogDir, logs: Vec<LocalReplica>, others_need_journal: bool) -> Vec<ClosedLog> {
     dir.space.release_if_short();
     let trusts_volume = dir.volume.is_sync_reliable();
     let begin = |replica| {
@@ -242,8 +254,14 @@ fn close_dir(dir: &LogDir, logs: Vec<LocalReplica>) -> Vec<ClosedLog> {
     };
     let mut logs = threads::map(THREADS, logs, begin);
     if logs.iter().any(|log| log.disk.needs_flush) {
+        let mut spared = Ok(());
+        if !others_need_journal && logs.iter().all(|log| log.result.is_ok()) {
+            let segments = logs.iter().flat_map(|log| log.disk.written.iter().cloned()).collect();
+            spared = journal_files::spare_next_flush(&dir.data, segments)
+                .map_err(|error| disk_error(&error));
+        }
         for step in STEPS {
-            let flushed = dir.volume.sync().map_err(|error| disk_error(&error));
+            let flushed = spared.and(dir.volume.sync().map_err(|error| disk_error(&error)));
             threads::map(THREADS, logs.iter_mut().collect(), |log: &mut ClosingLog| {
                 log.result = log.result.and(flushed).and_then(|()| step(&mut log.disk));
             });

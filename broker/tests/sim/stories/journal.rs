@@ -317,6 +317,55 @@ fn the_flushes_of_a_recovery_and_of_a_stop_do_not_grow_with_the_partitions() {
     });
 }
 
+/// The bytes in the files of the cached journals.
+fn cached_journal_bytes(story: &Story) -> usize {
+    let files = story.broker(1).copy_files();
+    files.iter().filter(|(path, _)| path.ends_with(".cached")).map(|(_, bytes)| bytes.len()).sum()
+}
+
+/// Writes so much that emptying the journal is worthwhile, and returns the values.
+async fn write_burst(story: &Story, round: u64) -> Vec<String> {
+    let values = Vec::from_iter((0..4).map(|number| format!("{round}.{number:0>9000}")));
+    for value in &values {
+        story.produce("orders", value).await;
+    }
+    values
+}
+
+#[test]
+#[ignore = "takes seconds"]
+fn a_kill_while_the_cached_journal_is_emptied_loses_nothing() {
+    for is_stop in [true, false] {
+        tell_with_log(ALONE, async move |story, log| {
+            let broker = story.broker(1);
+            story.create_topic("orders", 1, &[1], &[]).await;
+            let mut values = Vec::new();
+            let mut was_emptied_early = false;
+            for operations in 1.. {
+                values.extend(write_burst(&story, operations).await);
+                if is_stop {
+                    broker.machine.crash_after(operations, Crash::Kill);
+                    story.stop(1).await;
+                } else {
+                    story.kill(1);
+                    let process = broker.machine.crashes();
+                    broker.machine.crash_after(operations, Crash::Kill);
+                    story.launch(1);
+                    story.wait_until("the crash", || broker.machine.crashes() > process).await;
+                }
+                let is_through = !broker.copy_files().contains_key(LIST);
+                was_emptied_early |= !is_through && cached_journal_bytes(&story) == 0;
+                assert_eq!(start_and_consume(&story).await, values, "step {operations}");
+                if is_through {
+                    break;
+                }
+            }
+            assert!(was_emptied_early, "the flush of the volume has written the journal");
+            assert!(!log.take().iter().any(|line| line.contains("damaged")));
+        });
+    }
+}
+
 #[test]
 #[ignore = "takes seconds"]
 fn a_power_cut_at_any_step_of_a_stop_loses_nothing() {

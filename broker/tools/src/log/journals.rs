@@ -70,7 +70,7 @@ pub fn verify(
         let Some(JournalDamage { lost_bytes, is_torn }) = out.check(&path, damage) else {
             continue;
         };
-        if lost_bytes > 0 && files.is_listed {
+        if lost_bytes > 0 && files.listed.contains(&name) {
             out.damage(&path, None, format!("{lost_bytes} bytes of the journal are unreadable"));
         } else if is_torn {
             out.note(&path, None, "the last write is incomplete or damaged: a start leaves it out");
