@@ -81,11 +81,18 @@ impl OfflineCause {
                 "too many open files: raise the limit (ulimit -n), writing resumes by itself"
             }
             OfflineCause::Denied => {
-                "writing is not permitted: check the mount and the owner, writing resumes by itself"
+                "writing is not permitted: check the mount and the owner. The broker keeps trying. \
+                 If disk errors have made the file system read-only (dmesg), stop the broker, and \
+                 unmount, check and mount the file system"
             }
-            OfflineCause::Io => "disk error: check the disk (dmesg), writing resumes by itself",
+            OfflineCause::Io => {
+                "disk error: check the disk (dmesg). The broker keeps trying. If the error stays \
+                 although the disk works, stop the broker, and unmount, check and mount the file \
+                 system"
+            }
             OfflineCause::FlushFailed => {
-                "a flush failed: check the disk (dmesg), then restart the broker"
+                "a flush failed, so unflushed records may be lost: check the disk (dmesg), stop \
+                 the broker, and unmount, check and mount the file system, then restart the broker"
             }
             OfflineCause::RecordsLost => {
                 "records are missing: check the disk, then restart the broker"

@@ -9,6 +9,7 @@ mod shards;
 mod tiered;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ringlog_cluster::membership::handle::MembershipMessage;
@@ -41,6 +42,7 @@ use crate::context::log_sets::LogSet;
 use crate::context::log_state::{FailedLogAction, LogDeparture, LogFacts, LogState};
 use crate::context::logs::LocalReplica;
 use crate::context::shared::ClosedLog;
+use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::logs::outages::DiskOutages;
 use crate::memory::pool::{LogMemory, PoolMemory};
 use crate::message::event::ShardEvent;
@@ -219,6 +221,7 @@ impl LogManager {
             Ok((log, report)) => {
                 let partition = partition_dir(&name.name, topic_partition.index);
                 log_recovery(&partition, &report, self.outages.contains(topic_partition));
+                log_missing_records(&partition, log.end_offset()..hint.high_watermark);
                 let replica =
                     self.host(cx, dir, topic_partition, log, report, name, hint.high_watermark);
                 let Err(error) = replica else { return };
@@ -366,6 +369,7 @@ impl LogManager {
         let replica = cx.logs.get_mut(log_key).expect("the log was just committed");
         let log = &replica.partition.log;
         let failure = *log.failure().expect("the log has failed");
+        let unflushed = log.flushed_offset()..log.end_offset();
         if log.ops_in_flight() == 0 {
             replica.files.clear();
         }
@@ -375,7 +379,10 @@ impl LogManager {
         replica.state.fail(now_ms);
         let topic_partition = replica.topic_partition;
         let cause = OfflineCause::of_failure(&failure);
-        self.outages.went_offline(cx, topic_partition, cause, &failure);
+        let error = format_args!("{failure}; the offsets {unflushed:?} are not flushed");
+        self.outages.went_offline(cx, topic_partition, cause, &error);
+        // With this in the checkpoint files, even a start after a kill can tell what is lost.
+        OffsetCheckpoints::report_high_watermarks(cx, vec![log_key]);
         cx.emit(ShardEvent::LogFailed(log_key));
         cx.emit(ShardEvent::Resigned(log_key));
     }
@@ -870,6 +877,20 @@ fn open_or_replace(
             Log::open(&mut disk, &dir, config, hint, topic.id)
         }
         opened => opened,
+    }
+}
+
+/// Logs the offsets between the end of a log that was just opened and its last known high
+/// watermark, if there are any. Lost writes leave zeros, which recovery takes for unused space, so
+/// nothing else may show this loss.
+fn log_missing_records(dir: &str, missing: Range<i64>) {
+    if !missing.is_empty() {
+        tracing::warn!(
+            partition = dir,
+            offsets = ?missing,
+            "committed records are missing from this replica, and are lost unless another replica \
+             has them: unless the machine has lost power, check the disk"
+        );
     }
 }
 

@@ -89,8 +89,8 @@ fn direct_writes_resume_when_the_backlog_is_written_back_once() {
 }
 
 #[test]
-fn a_failed_write_back_stops_the_partition_and_leaves_no_hole() {
-    tell(ALONE, async |story| {
+fn a_failed_write_back_stops_the_partition_leaves_no_hole_and_is_reported() {
+    tell_with_log(ALONE, async |story, log| {
         begin(&story, 1).await;
         story.create_topic("idle", 1, &[1], &[]).await;
         let (_, values) = burst(&story, 40).await;
@@ -103,6 +103,8 @@ fn a_failed_write_back_stops_the_partition_and_leaves_no_hole() {
         story.start(1).await;
         let found = story.consume("orders", 0).await;
         assert!(found.len() < values.len() && values.starts_with(&found));
+        let lost = format!("offsets={}..{}", found.len(), values.len());
+        assert_logged(&log.take(), &["committed records are missing", &lost]);
     });
 }
 
