@@ -254,7 +254,7 @@ fn a_client_that_fills_the_memory_for_requests_does_not_hold_up_another() {
 
 #[test]
 fn a_large_request_stays_in_its_socket_while_its_connection_cannot_start_it() {
-    let broker = start(Options::default());
+    let broker = start(Options { memory: "512M", ..Options::default() });
     let topic = broker.client().create("t", 1);
     let waiting =
         FetchRequest { min_bytes: 1, max_wait_ms: 60_000, ..fetch_request(&topic, &[(0, 0)]) };
@@ -271,7 +271,8 @@ fn a_large_request_stays_in_its_socket_while_its_connection_cannot_start_it() {
         let _ = client.stream.write_all(&vec![1; 5 << 20]);
     }
     let held = scrape_fresh(&broker).sum("ringlog_memory_used_bytes", &[("use", "requests")]);
-    assert!(held < 5e6, "{held} bytes");
+    // Before a pause takes effect, the kernel can fill the ring's 2 MiB of buffers.
+    assert!(held < parked.len() as f64 * 2.5e6, "{held} bytes");
     assert_eq!(closed_connections(&broker), 0.0);
 }
 

@@ -1,18 +1,16 @@
 //! Backpressure on the memory that a shard's connections hold for unhandled request bytes.
 //!
-//! A client is charged for the bytes that have arrived, and nothing is reserved for the rest. A
-//! connection goes on receiving while its client's [`FairShare`] leaves [enough room](room_needed)
-//! for its request. A request needs less room the smaller and the more complete it is. So large
-//! requests stop first, and begun ones end before new ones fill the memory.
-//!
-//! Waiting requests of a similar size take turns at an *overdraft*, with which one of them is
-//! completed outside the limit. That prevents deadlock, and no request waits for a much larger one.
-//! *Oversized* requests would never find room, and all share one overdraft.
+//! A client is charged for the bytes that have arrived, and nothing is reserved for the rest.
+//! [`rule`] decides whether a connection goes on receiving, or in which [line](InputLine) it waits.
+//! This file keeps the charges and the lines.
 //!
 //! Load alone never closes a connection. The broker closes one only if it sends slowly while others
 //! wait for its memory. A connection that has not logged in never waits: it is closed.
 //!
 //! A broker's shards and the controller listener apply these rules alike.
+
+mod pace;
+mod rule;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,22 +22,19 @@ use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, Reactor};
 use rustc_hash::FxHashMap;
 
+pub use self::pace::PaceMeter;
+use self::rule::InputFacts;
+pub use self::rule::{INPUT_SMALL, InputLine, NextInput};
 use crate::session::{ClientSession, InputProgress, StallReason};
 
-/// A connection that holds at most this many bytes of input is never paused.
-pub const INPUT_SMALL: usize = 16 << 10;
-/// When the memory is full, this many equal requests still go on, if they fit into a quarter of it.
-const PARALLEL_REQUESTS: usize = 8;
-/// A client that sends fewer bytes of an incomplete request per second counts as slow.
+/// A client that sends fewer bytes of an incomplete request per second is too slow.
 const SLOW_BYTES: usize = 16 << 10;
-/// An oversized request is slow if it would take more seconds than this. By default, its client
-/// would have given up by then.
+/// An oversized request is too slow if it would take more seconds than this. By default, its
+/// client would have given up by then.
 const OVERSIZED_SECONDS: usize = 60;
 /// A client's rate is measured over this many seconds.
 const SLOW_TICKS: u32 = 5;
-/// The [`size_class`] of all oversized requests.
-const OVERSIZED: u32 = u32::MAX;
-/// Slow clients are disconnected once another connection has waited this long for memory.
+/// Clients that are too slow are disconnected once another one has waited this long for memory.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 
 /// The memory of a shard's unfinished requests.
@@ -54,8 +49,8 @@ pub struct RequestMemory {
     /// The first [`INPUT_SMALL`] bytes of each charge. A connection receives that much before it
     /// can be paused, so those bytes count against its own client, and not against the others.
     unavoidable_bytes: usize,
-    /// By their [`size_class`]. [`RequestMemory::admit`] removes the empty classes.
-    paused: BTreeMap<u32, PausedConnections>,
+    /// [`RequestMemory::admit`] removes the empty lines.
+    paused: BTreeMap<InputLine, PausedConnections>,
     /// No waiting connection has room while at most this many bytes are free.
     too_few_bytes: usize,
 }
@@ -79,32 +74,23 @@ pub struct InputLimit {
 
 type Sessions = FxHashMap<ConnId, ClientSession<Slice>>;
 
-/// The spare bytes without which a connection has to wait, or `None` if its request is oversized.
-fn room_needed(session: &ClientSession<Slice>, limit: InputLimit) -> Option<usize> {
-    let size = session.input_bytes() + session.missing_bytes();
-    let parallel = (limit.bytes / 4 / size.max(1)).min(PARALLEL_REQUESTS);
-    (parallel > 0).then_some(parallel * (size + session.missing_bytes()))
-}
-
-/// Whether a connection may go on while `free` bytes are left. The only request of a client needs
-/// half the room, so that clients with many connections stop first.
-fn has_room(
-    by_client: &FairShare<ClientIdentity>,
+/// The facts of a connection without an overdraft, whose request could begin.
+fn facts_of(
     session: &ClientSession<Slice>,
-    limit: InputLimit,
+    by_client: &FairShare<ClientIdentity>,
     free: usize,
-) -> bool {
-    let client = session.client();
-    let is_only = by_client.held_by(&client) <= session.input_bytes();
-    let spare = by_client.spare_for(&client, free) * if is_only { 2 } else { 1 };
-    room_needed(session, limit).is_some_and(|room| room <= spare)
-}
-
-/// The sizes of each class are 4 times those of the one before. So apart from the oversized
-/// request, the overdrafts together take little more than half of the limit.
-fn size_class(session: &ClientSession<Slice>, limit: InputLimit) -> u32 {
-    let size = session.input_bytes() + session.missing_bytes();
-    room_needed(session, limit).map_or(OVERSIZED, |_| size.max(1).ilog(4))
+    limit: InputLimit,
+) -> InputFacts {
+    InputFacts {
+        arrived: session.input_bytes(),
+        missing: session.missing_bytes(),
+        pace: session.pace.pace(),
+        can_begin: true,
+        overdraft: None,
+        held_by_client: by_client.held_by(&session.client()),
+        free,
+        limit: limit.bytes,
+    }
 }
 
 impl RequestMemory {
@@ -122,7 +108,7 @@ impl RequestMemory {
     pub fn count(&mut self, conn: ConnId, session: &mut ClientSession<Slice>, before: usize) {
         self.bytes = self.bytes + session.input_bytes() - before;
         self.discharge(session);
-        if session.input_bytes() > INPUT_SMALL && !self.has_overdraft(conn) {
+        if session.input_bytes() > INPUT_SMALL && self.overdraft_of(conn).is_none() {
             let bytes = session.input_bytes() - INPUT_SMALL;
             self.by_client.add(&session.client(), bytes);
             self.unavoidable_bytes += bytes.min(INPUT_SMALL);
@@ -141,8 +127,10 @@ impl RequestMemory {
         limit.bytes.saturating_sub(self.by_client.total() - self.unavoidable_bytes + limit.stashed)
     }
 
-    fn has_overdraft(&self, conn: ConnId) -> bool {
-        self.paused.values().any(|it| it.overdraft == Some(conn))
+    /// The line whose overdraft `conn` has.
+    fn overdraft_of(&self, conn: ConnId) -> Option<InputLine> {
+        let mut lines = self.paused.iter();
+        lines.find(|(_, paused)| paused.overdraft == Some(conn)).map(|(line, _)| *line)
     }
 
     /// Whether any connection waits.
@@ -150,31 +138,52 @@ impl RequestMemory {
         self.paused.values().any(|it| !it.waiting.is_empty())
     }
 
-    /// Whether a connection whose input has grown must be paused.
-    pub fn must_wait(
-        &self,
-        conn: ConnId,
-        session: &ClientSession<Slice>,
-        limit: InputLimit,
-    ) -> bool {
-        let is_exempt = self.has_overdraft(conn) || session.stalled.is_some() || session.closing;
-        session.input_bytes() > INPUT_SMALL
-            && !is_exempt
-            && !has_room(&self.by_client, session, limit, self.free(limit))
-    }
-
-    /// Lets a paused connection wait for room.
-    pub fn queue(
+    /// Decides what a connection does next. Call it when its input has grown, and say whether its
+    /// first request [can begin](InputFacts::can_begin). A connection that has to await memory is
+    /// queued here, and the caller pauses it.
+    pub fn review(
         &mut self,
         now: Instant,
         conn: ConnId,
         session: &mut ClientSession<Slice>,
+        can_begin: bool,
         limit: InputLimit,
-    ) {
-        let since = *session.paused_at.get_or_insert(now);
-        let paused = self.paused.entry(size_class(session, limit)).or_default();
-        paused.waiting.insert(now, session.client(), (since, conn));
-        self.too_few_bytes = 0;
+    ) -> NextInput {
+        // Most receives end in the middle of a small request, for which nothing has to be decided.
+        let is_small = session.input_bytes() + session.missing_bytes() <= INPUT_SMALL;
+        if is_small || session.stalled.is_some() || session.closing {
+            return NextInput::Receive;
+        }
+        session.pace.observe(now, session.missing_bytes());
+        let facts = facts_of(session, &self.by_client, self.free(limit), limit);
+        let next =
+            InputFacts { can_begin, overdraft: self.overdraft_of(conn), ..facts }.next_input();
+        if let NextInput::AwaitMemory(line) = next {
+            // Without an overdraft, the connection is charged for its bytes.
+            self.end_overdraft(conn);
+            self.count(conn, session, session.input_bytes());
+            session.pace.pause();
+            let since = *session.paused_at.get_or_insert(now);
+            self.paused.entry(line).or_default().waiting.insert(
+                now,
+                session.client(),
+                (since, conn),
+            );
+            self.too_few_bytes = 0;
+        }
+        next
+    }
+
+    /// The connections that others wait for in a line of fast requests. They need a
+    /// [review](RequestMemory::review) from time to time, because their clients may fall silent.
+    pub fn awaited_as_fast(&self) -> Vec<ConnId> {
+        let mut awaited = Vec::new();
+        for (line, paused) in &self.paused {
+            if matches!(line, InputLine::Fast(_)) && !paused.waiting.is_empty() {
+                awaited.extend(paused.overdraft);
+            }
+        }
+        awaited
     }
 
     /// The connections that wait, for `/health` and `/metrics`.
@@ -183,8 +192,8 @@ impl RequestMemory {
         now: Instant,
         sessions: &Sessions,
     ) -> impl Iterator<Item = WaitingRequests> {
-        self.paused.iter().filter_map(move |(class, paused)| {
-            let (reason, holder) = if *class == OVERSIZED {
+        self.paused.iter().filter_map(move |(line, paused)| {
+            let (reason, holder) = if *line == InputLine::Oversized {
                 let holder = paused.overdraft.map(|conn| sessions[&conn].client());
                 (ExhaustedResource::OversizedRequest, holder)
             } else {
@@ -194,9 +203,9 @@ impl RequestMemory {
         })
     }
 
-    /// A request of `conn` has been handled.
+    /// Takes back the overdraft of `conn`, if it has one. Call it when a request has been handled.
     #[inline]
-    pub fn handled(&mut self, conn: ConnId) {
+    pub fn end_overdraft(&mut self, conn: ConnId) {
         for paused in self.paused.values_mut() {
             paused.overdraft.take_if(|it| *it == conn);
         }
@@ -207,7 +216,7 @@ impl RequestMemory {
         self.bytes -= session.input_bytes();
         self.receive_chunks -= usize::from(session.pooled.is_some());
         self.discharge(session);
-        self.handled(conn);
+        self.end_overdraft(conn);
         let Some(since) = session.paused_at else { return };
         for paused in self.paused.values_mut() {
             paused.waiting.remove(&session.client(), (since, conn));
@@ -231,7 +240,8 @@ impl RequestMemory {
             if may_have_room {
                 let taken = paused.waiting.take_if(now, |(_, conn)| {
                     let Some(session) = sessions.get(&conn) else { return true };
-                    let has_room = has_room(&self.by_client, session, limit, free);
+                    let facts = facts_of(session, &self.by_client, free, limit);
+                    let has_room = facts.next_input() == NextInput::Receive;
                     // Otherwise all would go on at once, and none would get far.
                     if has_room {
                         free = free.saturating_sub(session.missing_bytes());
@@ -251,11 +261,12 @@ impl RequestMemory {
         admitted
     }
 
-    /// The connections that send a request slowly, and so keep others waiting: those that have an
-    /// overdraft, and those of the client that holds most. To be called every second.
+    /// The connections that send a request too slowly, and so keep others waiting: those that have
+    /// an overdraft, and those of the client that holds most. To be called every second.
     pub fn slow_writers(&self, now: Instant, sessions: &mut Sessions) -> Vec<ConnId> {
         let has_waited = |paused: &PausedConnections| paused.waiting.longest(now) >= LONG_WAIT;
-        let is_short = self.paused.range(..OVERSIZED).any(|(_, paused)| has_waited(paused));
+        let mut lines_with_room = self.paused.range(..InputLine::Oversized);
+        let is_short = lines_with_room.any(|(_, paused)| has_waited(paused));
         let largest = self.by_client.largest().map(|(client, _)| client);
         let mut slow = Vec::new();
         for (conn, session) in sessions {
@@ -266,7 +277,9 @@ impl RequestMemory {
                 overdraft.is_some() && session.stalled == Some(StallReason::Responses);
             let is_up_to_client = session.stalled.is_none() || keeps_overdraft;
             let rate = match overdraft {
-                Some((&OVERSIZED, _)) => (bytes + session.missing_bytes()) / OVERSIZED_SECONDS,
+                Some((InputLine::Oversized, _)) => {
+                    (bytes + session.missing_bytes()) / OVERSIZED_SECONDS
+                }
                 _ => 0,
             };
             let expected = SLOW_TICKS as usize * rate.max(SLOW_BYTES);

@@ -22,6 +22,7 @@ use ringlog_wire::api::produce;
 use ringlog_wire::frame::{FrameError, SIZE_BYTES, frame_size};
 
 use crate::fair::ConnectionShare;
+use crate::input::PaceMeter;
 
 /// Requests of one connection that may wait for their replies at once.
 pub const INFLIGHT_PER_CONNECTION_MAX: usize = 64;
@@ -197,6 +198,8 @@ pub struct ClientSession<S> {
     pub output_seen: OutputProgress,
     /// The state of the input at the last tick.
     pub input_seen: InputProgress,
+    /// How fast the requests arrive.
+    pub pace: PaceMeter,
     /// When the next request was first paused for lack of memory, if it was.
     pub paused_at: Option<Instant>,
     /// The client that [`crate::input`] has charged for the input, and the bytes. A login may have
@@ -236,6 +239,7 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
 
             output_seen: OutputProgress::default(),
             input_seen: InputProgress::default(),
+            pace: PaceMeter::default(),
             paused_at: None,
             charge: None,
             peer,
@@ -404,9 +408,15 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         assert!(self.slots.len() < INFLIGHT_PER_CONNECTION_MAX, "the caller stalls before");
         self.unanswered_bytes += started.bytes as usize;
         self.slots.push_back(ResponseSlot::Waiting(started));
-        self.input_seen = InputProgress::default();
-        self.paused_at = None;
+        self.end_arrival();
         self.first + self.slots.len() as u64 - 1
+    }
+
+    /// A request has been taken from the input. What is known of its arrival ends with it.
+    pub fn end_arrival(&mut self) {
+        self.input_seen = InputProgress::default();
+        self.pace.end_request();
+        self.paused_at = None;
     }
 
     /// Takes back the latest [`ClientSession::begin`], whose request has had no effect.

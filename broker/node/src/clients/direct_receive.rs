@@ -92,7 +92,8 @@ impl ClientConnections {
             13.. => cx.metadata.topics.with_id(opening.topic_id),
             _ => cx.metadata.topics.named(opening.topic_name),
         }?;
-        let session = self.sessions.get(&conn)?;
+        // A request that cannot begin would keep its chunk for as long as its client likes.
+        let session = self.sessions.get(&conn).filter(|it| !it.waits_for_earlier_requests())?;
         let guard =
             cx.metadata.policy().guard_of(&produce::API, &session.principal, session.peer.ip());
         if !guard.allows(AclOperation::Write, Resource::topic(&topic.name.name)) {

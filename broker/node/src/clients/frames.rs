@@ -23,7 +23,7 @@ use ringlog_wire::frame::{SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 
 use crate::clients::output::OUTPUT_SMALL;
-use crate::clients::{ClientConnections, input, output, pacing, waiting};
+use crate::clients::{ClientConnections, output, pacing, waiting};
 use crate::components::Components;
 use crate::context::Context;
 use crate::context::outbox::{ConnectionAction, OUTPUT_PER_CONNECTION_MAX};
@@ -138,7 +138,7 @@ impl ClientConnections {
             match self.guard_frame(cx, components, conn, &rest[SIZE_BYTES..size]) {
                 FrameOutcome::Handled => {
                     used += size;
-                    self.input.handled(conn);
+                    self.input.end_overdraft(conn);
                 }
                 FrameOutcome::Closed => return bytes.len(),
                 FrameOutcome::Held(why) => {
@@ -351,6 +351,7 @@ impl ClientConnections {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if session.stalled.replace(why).is_none() {
             cx.reactor.pause(conn);
+            session.pace.pause();
             match why {
                 // Whoever ends these waits knows the connection, so it joins no queue.
                 StallReason::Responses
@@ -364,9 +365,8 @@ impl ClientConnections {
                 }
                 StallReason::Turn => self.rotation.push_back(conn),
                 StallReason::Output => self.output.queue(cx.reactor.now(), session.client(), conn),
-                StallReason::Input => {
-                    self.input.queue(cx.reactor.now(), conn, session, input::limit(cx))
-                }
+                // The decision for this wait has queued the connection.
+                StallReason::Input => {}
             }
         }
     }
@@ -385,6 +385,8 @@ impl ClientConnections {
             cx.reactor.resume(conn);
         }
         self.input_changed(cx, conn, before);
+        // Otherwise each end of a wait would let one more receive pass the rule.
+        self.review_input(cx, conn);
     }
 
     /// Gives further shares, round-robin, to the connections that have used up their share. Then

@@ -1,7 +1,7 @@
 //! Applies the [budget for unfinished requests](ringlog_net::input) to a shard's connections.
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_net::input::{INPUT_SMALL, InputLimit};
+use ringlog_net::input::{INPUT_SMALL, InputLimit, NextInput};
 use ringlog_net::session::{ClientSession, StallReason};
 use ringlog_shard::ConnId;
 
@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::memory::account::MemoryCategory;
 
 /// How much input the shard's connections may hold.
-pub fn limit(cx: &Context<'_>) -> InputLimit {
+fn limit(cx: &Context<'_>) -> InputLimit {
     InputLimit {
         bytes: cx.account.limit(MemoryCategory::Requests),
         stashed: cx.reactor.stashed_bytes(),
@@ -40,17 +40,22 @@ impl ClientConnections {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         cx.counters.copied.to_buffer += std::mem::take(&mut session.copied) as u64;
         self.input.count(conn, session, before);
-        if session.input_bytes() <= before {
-            return;
+        if session.input_bytes() > before {
+            self.review_input(cx, conn);
         }
-        // A request that could not begin stays in its socket. Here it would hold memory for as long
-        // as its client can make the earlier requests last.
-        let is_large = session.input_bytes() + session.missing_bytes() > INPUT_SMALL;
-        if is_large && session.stalled.is_none() && session.waits_for_earlier_requests() {
-            self.stall(cx, conn, StallReason::Responses);
-        } else if self.input.must_wait(conn, session, limit(cx)) {
-            self.close_unauthenticated_with_input(cx);
-            self.stall(cx, conn, StallReason::Input);
+    }
+
+    /// Pauses a connection that may not receive more of its request.
+    pub(super) fn review_input(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        let can_begin = !session.waits_for_earlier_requests();
+        match self.input.review(cx.reactor.now(), conn, session, can_begin, limit(cx)) {
+            NextInput::Receive => {}
+            NextInput::AwaitEarlierRequests => self.stall(cx, conn, StallReason::Responses),
+            NextInput::AwaitMemory(_) => {
+                self.close_unauthenticated_with_input(cx);
+                self.stall(cx, conn, StallReason::Input);
+            }
         }
     }
 
@@ -65,6 +70,9 @@ impl ClientConnections {
 
     /// Resumes the paused connections that may go on, and throttles receives if memory is short.
     pub fn resume_inputs(&mut self, cx: &mut Context<'_>, components: &mut Components) {
+        for conn in self.input.awaited_as_fast() {
+            self.review_input(cx, conn);
+        }
         let limit = limit(cx);
         for conn in self.input.admit(cx.reactor.now(), &self.sessions, limit) {
             self.unstall(cx, components, conn);

@@ -264,7 +264,7 @@ impl ClientConnections {
 
     /// Whether a connection waits for something that sends no signal when it becomes free.
     pub fn has_lines(&self) -> bool {
-        !self.lines.by_cause.is_empty()
+        !self.lines.by_cause.is_empty() || !self.input.awaited_as_fast().is_empty()
     }
 
     /// What the connections wait for.
