@@ -8,13 +8,22 @@
 //! cluster gets the whole limit and the reserve, and cannot shut a second one out.
 //!
 //! Loaded state draws nothing. So the reserve is there even if a load has exceeded the limit. Each
-//! load thereby renews the reserve, and only the *ceiling*, at twice the limit, ends all growth.
+//! load thereby renews the reserve and the floors, and only the *ceiling*, at twice the limit, ends
+//! all growth.
+//!
+//! A load also forgets who holds what, so a greedy principal looks small after each one. Therefore
+//! a principal gets only a small part of the last room below the ceiling. Some of that room is left
+//! for the others even after dozens of restarts.
 
 use std::fmt;
 
 /// The members of one group, and also its offsets, may take a quarter of the limit, and at least
 /// this many bytes. That bounds the cost of a request that describes or rebalances the group.
 const GROUP_BYTES_MIN: usize = 8 << 20;
+/// The last room below the ceiling is one in this many parts of the limit.
+const LAST_ROOM_DIVISOR: usize = 5;
+/// In that room, a principal has to leave this many times as much free as it holds.
+const LAST_ROOM_FACTOR: usize = 15;
 
 /// What more memory is wanted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +105,7 @@ impl MemoryAdmissionPolicy {
         }
         let beyond_limit = bytes.saturating_sub(self.limit.saturating_sub(self.used));
         let fits_reserve =
-            self.drawn + beyond_limit <= reserve(self.limit) && self.fits_ceiling(bytes);
+            self.drawn + beyond_limit <= reserve(self.limit) && self.fits_ceiling(bytes, held);
         match claim {
             _ if beyond_limit == 0 || self.fits_floor(bytes, held) => Ok(()),
             AllocationPurpose::New => Err(RefusalReason::Full),
@@ -106,11 +115,12 @@ impl MemoryAdmissionPolicy {
     }
 
     fn fits_floor(&self, bytes: usize, held: usize) -> bool {
-        self.in_floors + held + 2 * bytes <= self.limit / 2 && self.fits_ceiling(bytes)
+        self.in_floors + held + 2 * bytes <= self.limit / 2 && self.fits_ceiling(bytes, held)
     }
 
-    fn fits_ceiling(&self, bytes: usize) -> bool {
-        self.used + bytes <= self.limit.saturating_mul(2)
+    fn fits_ceiling(&self, bytes: usize, held: usize) -> bool {
+        let to_leave = (LAST_ROOM_FACTOR * (held + bytes)).min(self.limit / LAST_ROOM_DIVISOR);
+        self.used + bytes + to_leave <= self.limit.saturating_mul(2)
     }
 
     /// Counts a change of the state of a principal that had `held` bytes.

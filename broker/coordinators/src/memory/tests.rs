@@ -70,8 +70,23 @@ fn restarts_do_not_let_state_grow_for_ever() {
     for _ in 0..10 {
         bytes += fill(&mut loaded(bytes), "flood-1", KNOWN).0;
     }
-    assert_eq!(bytes, 2 * LIMIT);
+    assert_eq!(bytes, 2 * LIMIT - LIMIT / 5);
     assert!(loaded(3 * LIMIT).admit("flood-1", KNOWN, 0), "a commit that adds nothing goes on");
+}
+
+#[test]
+fn a_principal_that_looks_small_after_each_restart_does_not_shut_another_one_out() {
+    let mut bytes = 0;
+    for restart in 0..30 {
+        let mut meter = loaded(bytes);
+        meter.memory.set_requester(Some("User:greedy".into()));
+        fill(&mut meter, "a", AllocationPurpose::New);
+        fill(&mut meter, "a", KNOWN);
+        meter.memory.set_requester(Some("User:other".into()));
+        assert!(meter.admit("b", KNOWN, LIMIT / 1000), "after {restart} restarts");
+        bytes = meter.bytes();
+    }
+    assert!(bytes <= 2 * LIMIT);
 }
 
 #[test]
