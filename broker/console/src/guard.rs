@@ -49,6 +49,13 @@ pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
     names.any(|name| name.starts_with("x-forwarded-") || PROXY_HEADERS.contains(&name))
 }
 
+/// The client for which the last proxy says that it has passed the request on. Anybody can send
+/// this header, so it may only divide what the request's own address is entitled to.
+pub(crate) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
+    let list = headers.get_all("x-forwarded-for").iter().next_back()?.to_str().ok()?;
+    list.rsplit(',').next()?.trim().parse().ok().map(source)
+}
+
 /// The second secret of the session that the request claims.
 pub(crate) fn session_key(headers: &HeaderMap) -> Option<&str> {
     headers.get(KEY_HEADER)?.to_str().ok()

@@ -123,6 +123,7 @@ const WARNINGS: &[Check] = &[
     saturated_volumes,
     waiting_balancing,
     restricted_registry,
+    failing_logins,
     many_connections,
     low_space,
     clients_at_their_limit,
@@ -255,6 +256,10 @@ fn refused_schemas_topic(broker: &BrokerSnapshot) -> Vec<String> {
 
 fn restricted_registry(broker: &BrokerSnapshot) -> Vec<String> {
     broker.status.registry.warnings.clone()
+}
+
+fn failing_logins(broker: &BrokerSnapshot) -> Vec<String> {
+    Vec::from_iter(broker.status.http_login_failures.warning())
 }
 
 fn problem_if(is_present: bool, text: &str) -> Vec<String> {

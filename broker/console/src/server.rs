@@ -1,7 +1,7 @@
 //! Accepts HTTP connections, and routes their requests.
 //!
-//! Invariants: at most [`connections_max`] connections are open, and a further one replaces the
-//! longest idle connection of the address that has most. A connection holds at most
+//! Invariants: at most [`connections_max`] connections are open, and a further one replaces a
+//! connection of the address that has most. A connection holds at most
 //! [`HEAD_BYTES_MAX`] of a request's head, and has a deadline whenever it waits for its client.
 
 use std::cmp::Reverse;
@@ -40,6 +40,7 @@ use crate::certificates::{AnyCertificate, Chain};
 use crate::guard::{check_browser, source};
 use crate::lock::lock;
 use crate::paths::Audience;
+use crate::registry::{ConnectionLogin, LoginProgress};
 use crate::response::HttpResponse;
 use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
 use crate::{registry, response};
@@ -73,8 +74,8 @@ pub(crate) struct HttpServices {
     pub tls: Option<Arc<ListenerTls>>,
 }
 
-/// What a connection is doing. The connection with the least value is the first to be replaced.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// What a connection is doing.
+#[derive(Clone, Copy)]
 enum ConnectionActivity {
     /// The connection waits for its client.
     Idle { since: Instant, deadline: Instant },
@@ -91,15 +92,44 @@ impl ConnectionActivity {
 
 /// A connection's [`ConnectionActivity`], which its task shares with the task that accepts
 /// connections.
-struct SharedConnectionActivity(Mutex<ConnectionActivity>);
+struct SharedConnectionActivity {
+    activity: Mutex<ConnectionActivity>,
+    login: ConnectionLogin,
+}
+
+/// What closing a connection would cost. Many users can share an address, and a stranger among them
+/// must not displace those who have logged in.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum ConnectionWorth {
+    /// The connection has not logged in. It is idle, or waits for the outcome of a login.
+    Stranger { since: Instant },
+    /// The connection has logged in, and is idle.
+    IdleUser { since: Instant },
+    /// The server works on its request.
+    Working { since: Instant },
+}
 
 impl SharedConnectionActivity {
     fn get(&self) -> ConnectionActivity {
-        *lock(&self.0)
+        *lock(&self.activity)
     }
 
     fn set(&self, activity: ConnectionActivity) {
-        *lock(&self.0) = activity;
+        *lock(&self.activity) = activity;
+    }
+
+    fn worth(&self) -> ConnectionWorth {
+        use ConnectionActivity::{Answering, Idle};
+        match (self.get(), self.login.progress()) {
+            (Idle { since, .. }, LoginProgress::LoggedIn) => ConnectionWorth::IdleUser { since },
+            (Idle { since, .. }, LoginProgress::None | LoginProgress::Attempting)
+            | (Answering { since }, LoginProgress::Attempting) => {
+                ConnectionWorth::Stranger { since }
+            }
+            (Answering { since }, LoginProgress::None | LoginProgress::LoggedIn) => {
+                ConnectionWorth::Working { since }
+            }
+        }
     }
 
     fn deadline(&self) -> Instant {
@@ -121,13 +151,13 @@ pub fn connections_max(files: u64) -> usize {
     (files / 8).clamp(*CONNECTIONS.start(), *CONNECTIONS.end()) as usize
 }
 
-/// Closes the longest idle connection of the address that has most.
+/// Closes the connection that is worth least, among those of the address that has most.
 fn close_one(open: &mut Vec<OpenConnection>) {
     let mut counts = HashMap::<IpAddr, usize>::new();
     for connection in &*open {
         *counts.entry(connection.source).or_default() += 1;
     }
-    let rank = |at: &usize| (Reverse(counts[&open[*at].source]), open[*at].progress.get());
+    let rank = |at: &usize| (Reverse(counts[&open[*at].source]), open[*at].progress.worth());
     if let Some(oldest) = (0..open.len()).min_by_key(rank) {
         open.swap_remove(oldest).task.abort();
     }
@@ -146,9 +176,10 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<HttpServices>, conne
         if open.len() >= connections_max {
             close_one(&mut open);
         }
-        let progress = Arc::new(SharedConnectionActivity(Mutex::new(
-            ConnectionActivity::idle_for(READ_TIMEOUT),
-        )));
+        let progress = Arc::new(SharedConnectionActivity {
+            activity: Mutex::new(ConnectionActivity::idle_for(READ_TIMEOUT)),
+            login: ConnectionLogin::default(),
+        });
         let task = tokio::spawn(connection(stream, peer.ip(), site.clone(), progress.clone()));
         open.push(OpenConnection { progress, task, source: source(peer.ip()) });
         // The new connection reads its request before a flood of others can replace it.
@@ -201,7 +232,7 @@ async fn serve(
     progress: &Arc<SharedConnectionActivity>,
 ) {
     let shared = (site.clone(), progress.clone(), chain);
-    let login = registry::ConnectionLogin::default();
+    let login = progress.login.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(login.clone());
         let (site, progress, chain) = shared.clone();

@@ -16,6 +16,7 @@ use ringlog_wire::api::quorum::SharedCommit;
 use crate::audit::{AuditCounts, AuditLog};
 use crate::cpu_limit::CpuLimitStatus;
 use crate::internal_errors::InternalErrors;
+use crate::login_events::HttpLoginFailures;
 use crate::quorum::QuorumMetrics;
 use crate::refusals::RefusalMetrics;
 use crate::registry::RegistryStatus;
@@ -256,6 +257,8 @@ pub struct ProcessStatus {
     pub internal_errors: InternalErrors,
     /// The audit lines since the start. The counts are at most a second old.
     pub audit: AuditCounts,
+    /// Whether many logins at the HTTP port fail.
+    pub http_login_failures: HttpLoginFailures,
 }
 
 impl ProcessStatus {
@@ -263,6 +266,7 @@ impl ProcessStatus {
     pub fn expire(&mut self, now: Instant) {
         self.new_address.take_if(|address| address.known_at <= now);
         self.internal_errors.expire(now);
+        self.http_login_failures.expire(now);
     }
 
     /// Why this node's controller has stopped, if it is the only voter. Only a restart brings an

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringlog_client::open_stream;
 use ringlog_config::Flags;
+use ringlog_testkit::http;
 use serde_json::json;
 
 use super::{Node, OAUTH, Provider, configure};
@@ -244,10 +245,44 @@ fn guesses_are_delayed_and_a_right_password_is_never_refused() {
     for mut rest in Vec::from_iter((0..9).map(|guess| begin(&guess.to_string()))) {
         assert_eq!(rest.receive()["error_code"], 40101);
     }
-    assert!(began.elapsed().as_secs() >= 3, "an address has 4 guesses at a time");
+    assert!(began.elapsed().as_secs() >= 3, "an address has 4 guesses at a user at a time");
     assert_eq!(begin("first-secret").receive(), json!([]));
     // Behind a load balancer, all users have one address.
     assert_eq!(code_for(&node, "alice", "GET /subjects", ""), 200);
+}
+
+#[test]
+fn a_stranger_at_the_same_address_delays_nobody_and_displaces_nobody() {
+    // A failed guess keeps its attempt for longer than this test waits for anything.
+    let (_dir, node) = Node::start("connection.failed.authentication.delay.ms=600000");
+    let begin = |login: &str| {
+        let mut rest = Rest::with_login(node.server.http(), login);
+        rest.send("GET /subjects", "");
+        rest
+    };
+    let mut running = begin("first:first-secret");
+    assert_eq!(running.receive(), json!([]));
+    let failures = || {
+        let (_, page) = http::get(node.server.http(), "/metrics").unwrap();
+        let name = "kafka_server_socketservermetrics_failed_authentication_total";
+        page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u32>().ok()).unwrap()
+    };
+
+    // An application with an outdated password makes only one guess, however often it tries.
+    let mut strangers = vec![begin("first:outdated")];
+    wait_until("the first failure", || failures() == 1);
+    strangers.extend((0..60).map(|_| begin("first:outdated")));
+    wait_until("a warning", || {
+        http::get(node.server.http(), "/health").unwrap().1.contains("Many logins at the HTTP port")
+    });
+    assert_eq!(begin("first:first-secret").receive(), json!([]));
+
+    // These guesses wait, and are more than the port has room for.
+    for guess in 0..1100 {
+        drop(begin(&format!("alice:{guess}")));
+    }
+    assert_eq!(begin("first:first-secret").receive(), json!([]));
+    assert_eq!(running.code("GET /subjects", ""), 200);
 }
 
 #[test]

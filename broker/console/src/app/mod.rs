@@ -46,6 +46,7 @@ use self::sessions::{ConsoleSessions, ConsoleUser, LoginForm, RunningRequests};
 use crate::body::read_body;
 use crate::lock::lock;
 use crate::paths::Audience;
+use crate::registry::{ConnectionLogin, ConsoleLogin};
 use crate::response::{HttpResponse, JSON, build_response};
 use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
 use crate::{guard, registry, response};
@@ -186,6 +187,9 @@ impl Console {
         let name = request.uri().path().strip_prefix("/api/").unwrap_or_default();
         let access = self.access(request.headers());
         let user = self.user(access, request.headers());
+        if user.as_ref().is_some_and(|user| user.principal.is_some()) {
+            ConnectionLogin::of(&request).note_session();
+        }
         match (name, is_post) {
             ("session", false) => Ok(self.describe_session(access, user.as_deref(), None)),
             ("login", true) => self.log_in(access, request, peer).await,
@@ -294,10 +298,21 @@ impl Console {
         let ConsoleAccess::Login(listener) = access else {
             return Err(ConsoleError::invalid("This console has no login."));
         };
+        let headers = request.headers().clone();
+        let connection = ConnectionLogin::of(&request);
         let form: LoginForm = parse(&read_body(request, LOGIN_BYTES_MAX).await?)?;
+        let password = Secret::from(form.password.as_str());
         let claimed = form.into_user(&self.mechanisms)?;
         let credentials = claimed.credentials.clone().ok_or_else(ConsoleError::needs_login)?;
-        let principal = self.registry.logins.console_principal(listener, credentials, peer).await;
+        let login = ConsoleLogin {
+            peer,
+            headers: &headers,
+            connection: &connection,
+            user: &claimed.name,
+            password: password.expose(),
+            credentials,
+        };
+        let principal = self.registry.logins.console_principal(listener, login).await;
         let principal = principal.map_err(|why| Error::new(ErrorKind::Unavailable, why.message))?;
         if principal.is_none() {
             let why = "The login has failed. Check the name, the password and the mechanism.";

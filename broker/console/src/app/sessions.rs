@@ -49,7 +49,7 @@ pub(super) struct LoginForm {
     #[serde(default)]
     user: String,
     /// The password, or the token for OAUTHBEARER.
-    password: String,
+    pub password: String,
 }
 
 impl LoginForm {

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use super::logins::{log_in, unauthorized};
 use super::node::RegistryClient;
 use super::threads::stopping;
-use super::{PendingRequest, RegistryService};
+use super::{ConnectionLogin, PendingRequest, RegistryService};
 use crate::body::{BODY_TIMEOUT, BodyError, OnBody, SMALL_BYTES, read_body};
 use crate::certificates::Chain;
 use crate::guard;
@@ -99,7 +99,7 @@ impl RegistryService {
             // The login may have to wait for longer than a client may take for its body.
             begin_response();
         }
-        let connection = request.extensions().get().cloned().unwrap_or_default();
+        let connection = ConnectionLogin::of(&request);
         let principal = self.logins.principal(headers, peer, chain, connection).await?;
         let may_change = match self.node.config.console.registry {
             _ if principal != Principal::ANONYMOUS => true,

@@ -1,7 +1,7 @@
 //! Finds out who has sent an HTTP request.
 //!
 //! As at the Kafka port, a failure is answered after `connection.failed.authentication.delay.ms`.
-//! An address has only a few attempts at a time, so that delay bounds its guesses and their cost.
+//! [`super::attempts`] uses that delay to bound the guesses at a password.
 //!
 //! Invariants: a client gets only a principal that it could also get at one of the Kafka listeners.
 //! A right login may have to wait, and is never refused.
@@ -31,12 +31,10 @@ use ringlog_wire::frame::SIZE_BYTES;
 use ringlog_wire::header::parse_response;
 use ringlog_wire::sasl::SaslMechanism;
 use ringlog_wire::sasl::login::{self as client, SaslCredentials, VERSION};
-use ringlog_wire::sasl::scram::ScramHash;
-use tokio::runtime::Handle;
-use tokio::sync::OwnedSemaphorePermit;
 
+use super::attempts::{ConnectionLogin, LoginAttempt, LoginAttempts, LoginClaim};
 use super::node::NodeContext;
-use super::threads::{OwnerPermits, RequestOwner, ThreadPool};
+use super::threads::{RequestOwner, ThreadPool};
 use crate::certificates::Chain;
 use crate::guard::{self, source};
 use crate::lock::lock;
@@ -44,8 +42,6 @@ use crate::lock::lock;
 /// How long a login is trusted without a new check, which takes milliseconds. A changed password
 /// works for this much longer.
 const TRUSTED: Duration = Duration::from_secs(10);
-/// The attempts of one address that are checked or delayed at a time.
-const ATTEMPTS_PER_ADDRESS: usize = 4;
 /// The most checks that are remembered. Each takes about 300 bytes.
 const CHECKED_MAX: usize = 16 << 10;
 
@@ -114,10 +110,9 @@ impl OfferedMechanisms {
 /// An `Authorization` header from one address.
 #[derive(PartialEq, Eq, Hash)]
 struct PresentedCredentials {
-    source: IpAddr,
+    claim: LoginClaim,
     /// Where the header is tried. A login at one listener says nothing about another.
     listeners: Vec<String>,
-    digest: Vec<u8>,
 }
 
 /// A login that has succeeded.
@@ -127,34 +122,16 @@ pub(super) struct CheckedCredentials {
     until: Instant,
 }
 
-/// The digest of the last `Authorization` header that was accepted on one connection. Repeating it
-/// is no guess, so a stranger behind the same load balancer does not hold up running applications.
-#[derive(Clone, Default)]
-pub(crate) struct ConnectionLogin(Arc<Mutex<Vec<u8>>>);
-
-/// One of an address's attempts. Unless it succeeds, the address gets it back only after the delay,
-/// also if its client has left.
-struct LoginAttempt {
-    permit: Option<OwnedSemaphorePermit>,
-    delay: Duration,
-}
-
-impl LoginAttempt {
-    fn succeed(mut self) {
-        self.permit = None;
-    }
-}
-
-impl Drop for LoginAttempt {
-    fn drop(&mut self) {
-        if let (Some(permit), Ok(runtime)) = (self.permit.take(), Handle::try_current()) {
-            let delay = self.delay;
-            runtime.spawn(async move {
-                tokio::time::sleep(delay).await;
-                drop(permit);
-            });
-        }
-    }
+/// A login to the console.
+pub(crate) struct ConsoleLogin<'a> {
+    pub peer: IpAddr,
+    pub headers: &'a HeaderMap,
+    pub connection: &'a ConnectionLogin,
+    /// The name that the user claims.
+    pub user: &'a str,
+    /// The password or the token.
+    pub password: &'a str,
+    pub credentials: Arc<SaslCredentials>,
 }
 
 pub(crate) struct HttpLogins {
@@ -164,7 +141,7 @@ pub(crate) struct HttpLogins {
     proxied: Arc<[ReachableListener]>,
     threads: ThreadPool,
     checked: Mutex<HashMap<PresentedCredentials, CheckedCredentials>>,
-    attempts: OwnerPermits,
+    attempts: LoginAttempts,
     lines: Mutex<LogLimiter>,
 }
 
@@ -177,7 +154,7 @@ impl HttpLogins {
             node,
             threads: ThreadPool::new("registry-login", 2)?,
             checked: Mutex::default(),
-            attempts: OwnerPermits::new(ATTEMPTS_PER_ADDRESS),
+            attempts: LoginAttempts::default(),
             lines: Mutex::default(),
         })
     }
@@ -218,38 +195,31 @@ impl HttpLogins {
             Some(header) if !offer.logins.is_empty() => header.to_str().unwrap_or_default(),
             _ => return offer.without_login(),
         };
-        let digest = ScramHash::Sha256.digest(header.as_bytes());
+        // A token names no user that could be guessed at, so it stands for itself.
+        let user = basic_login(header).map_or_else(|| header.to_owned(), |(user, _)| user);
+        let claim = LoginClaim::new(peer, &user, header);
         let listeners = offer.logins.iter().map(|it| it.listener.to_string()).collect();
+        let presented = PresentedCredentials { claim: claim.clone(), listeners };
         // This comes first, or the remembered logins would tell at once which guess is right.
-        let is_guess = *lock(&connection.0) != digest;
-        let attempt = self.begin_attempt(peer, &offer.logins[0], is_guess).await;
-        let claim =
-            PresentedCredentials { source: source(peer), listeners, digest: digest.clone() };
-        let Some(principal) = self.verify(claim, offer.logins, header.to_owned(), peer).await?
-        else {
-            lock(&connection.0).clear();
-            self.fail(attempt, REGISTRY, peer).await;
-            return Err(unauthorized());
-        };
-        attempt.succeed();
-        *lock(&connection.0) = digest;
-        Ok(principal)
+        let attempt = self.attempts.begin(claim, headers, &connection, &offer.logins[0]).await;
+        let principal = self.verify(presented, offer.logins, header.to_owned(), peer).await?;
+        self.end_attempt(attempt, principal, REGISTRY, peer).await.ok_or_else(unauthorized)
     }
 
     /// The principal that an `Authorization` header gives, unless it is wrong.
     async fn verify(
         &self,
-        claim: PresentedCredentials,
+        presented: PresentedCredentials,
         logins: Vec<Arc<LoginSettings>>,
         header: String,
         peer: IpAddr,
     ) -> Result<Option<Principal>, Error> {
-        if let Some(principal) = self.trusted(&claim) {
+        if let Some(principal) = self.trusted(&presented) {
             return Ok(Some(principal));
         }
         // An address has one check at a time, so clients that start together need only the first.
-        let _share = self.threads.share(RequestOwner::Address(claim.source)).await;
-        if let Some(principal) = self.trusted(&claim) {
+        let _share = self.threads.share(RequestOwner::Address(source(peer))).await;
+        if let Some(principal) = self.trusted(&presented) {
             return Ok(Some(principal));
         }
         let image = self.node.image()?;
@@ -259,61 +229,57 @@ impl HttpLogins {
         self.record(&LoginEvent::LoggedIn(checked.principal.clone()), REGISTRY, peer);
         let mut all = lock(&self.checked);
         if all.len() < CHECKED_MAX {
-            all.insert(claim, checked.clone());
+            all.insert(presented, checked.clone());
         }
         Ok(Some(checked.principal))
     }
 
-    /// The principal that `listener` gives to the credentials with which `peer` logs in to the
-    /// console, or `None` if it does not accept them.
+    /// The principal that `listener` gives to the `user` who logs in to the console with this
+    /// `request`, or `None` if it does not accept the credentials.
     pub async fn console_principal(
         &self,
         listener: ListenerId,
-        credentials: Arc<SaslCredentials>,
-        peer: IpAddr,
+        request: ConsoleLogin<'_>,
     ) -> Result<Option<Principal>, Error> {
+        let ConsoleLogin { peer, headers, connection, user, password, credentials } = request;
         let Some(settings) = self.node.config.logins.of(listener).cloned() else {
             return Ok(None);
         };
-        let attempt = self.begin_attempt(peer, &settings, true).await;
+        let claim = LoginClaim::new(peer, user, password);
+        let attempt = self.attempts.begin(claim, headers, connection, &settings).await;
         let share = self.threads.share(RequestOwner::Address(source(peer))).await;
         let image = self.node.image()?;
         let node = self.node.clone();
         let checked =
             self.threads.run(move || Ok(log_in(&node, &image, &settings, &credentials))).await?;
         drop(share);
-        match checked {
-            Some(_) => attempt.succeed(),
-            None => self.fail(attempt, "console", peer).await,
-        }
-        Ok(checked.map(|checked| checked.principal))
+        let principal = checked.map(|checked| checked.principal);
+        Ok(self.end_attempt(attempt, principal, "console", peer).await)
     }
 
-    async fn begin_attempt(
-        &self,
-        peer: IpAddr,
-        settings: &LoginSettings,
-        is_guess: bool,
-    ) -> LoginAttempt {
-        let address = RequestOwner::Address(source(peer));
-        LoginAttempt {
-            permit: if is_guess { Some(self.attempts.acquire(address).await) } else { None },
-            delay: Duration::from_millis(settings.failure_delay_ms.try_into().unwrap_or(0)),
-        }
-    }
-
-    fn trusted(&self, claim: &PresentedCredentials) -> Option<Principal> {
+    fn trusted(&self, presented: &PresentedCredentials) -> Option<Principal> {
         let now = (self.node.clocks.now)();
-        lock(&self.checked).get(claim).filter(|it| now < it.until).map(|it| it.principal.clone())
+        let checked = lock(&self.checked);
+        checked.get(presented).filter(|it| now < it.until).map(|it| it.principal.clone())
     }
 
-    /// Reports a failed login, and waits until it may be answered.
-    async fn fail(&self, attempt: LoginAttempt, service: &str, peer: IpAddr) {
-        let event = LoginEvent::Failed("no enabled mechanism accepts the credentials".into());
-        self.record(&event, service, peer);
-        let delay = attempt.delay;
-        drop(attempt);
-        tokio::time::sleep(delay).await;
+    /// Passes the `outcome` of an attempt on. A failure is reported, and held back for its delay.
+    async fn end_attempt(
+        &self,
+        attempt: LoginAttempt<'_>,
+        outcome: Option<Principal>,
+        service: &str,
+        peer: IpAddr,
+    ) -> Option<Principal> {
+        if outcome.is_some() {
+            attempt.succeed();
+        } else {
+            let event = LoginEvent::Failed("no enabled mechanism accepts the credentials".into());
+            self.record(&event, service, peer);
+            self.node.status.lock().http_login_failures.add((self.node.clocks.now)(), peer);
+            attempt.fail().await;
+        }
+        outcome
     }
 
     fn record(&self, event: &LoginEvent, service: &str, peer: IpAddr) {
@@ -324,6 +290,7 @@ impl HttpLogins {
     pub fn expire(&self) {
         let now = (self.node.clocks.now)();
         lock(&self.checked).retain(|_, it| now < it.until);
+        self.attempts.forget_failures();
         lock(&self.lines).report();
     }
 }

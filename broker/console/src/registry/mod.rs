@@ -10,6 +10,7 @@
 //!   neither a hostile schema nor a missing leader delays a lookup.
 //! - There is no thread or connection before the topic exists or the first request arrives.
 
+mod attempts;
 mod brokers;
 mod http;
 mod logins;
@@ -42,9 +43,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{MutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+pub(crate) use self::attempts::{ConnectionLogin, LoginProgress};
 use self::brokers::{AppendOutcome, unavailable};
 pub(crate) use self::http::RegistrySession;
-pub(crate) use self::logins::ConnectionLogin;
+pub(crate) use self::logins::ConsoleLogin;
 use self::logins::HttpLogins;
 use self::node::{NodeContext, RegistryClient};
 use self::replay::ReplayPosition;

@@ -1,6 +1,7 @@
 //! A queue with threads of its own, for one kind of blocking work.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -31,17 +32,17 @@ impl RequestOwner {
 }
 
 /// The same number of permits for each owner, who gets them in the order of the requests.
-pub(super) struct OwnerPermits {
+pub(super) struct OwnerPermits<Owner = RequestOwner> {
     count: usize,
-    by_owner: Mutex<HashMap<RequestOwner, Arc<Semaphore>>>,
+    by_owner: Mutex<HashMap<Owner, Arc<Semaphore>>>,
 }
 
-impl OwnerPermits {
-    pub fn new(count: usize) -> OwnerPermits {
+impl<Owner: Eq + Hash> OwnerPermits<Owner> {
+    pub fn new(count: usize) -> OwnerPermits<Owner> {
         OwnerPermits { count, by_owner: Mutex::default() }
     }
 
-    pub async fn acquire(&self, owner: RequestOwner) -> OwnedSemaphorePermit {
+    pub async fn acquire(&self, owner: Owner) -> OwnedSemaphorePermit {
         let permits = {
             let mut by_owner = lock(&self.by_owner);
             by_owner.retain(|_, permits| Arc::strong_count(permits) > 1);
