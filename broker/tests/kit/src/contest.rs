@@ -171,6 +171,23 @@ async fn log_in(transport: &mut impl Transport, user: &str) -> Result<(), Failur
         .await
 }
 
+/// Repeats each of the `calls` until it succeeds, for up to a minute in all.
+async fn succeed_eventually<T: Transport>(
+    transport: &mut T,
+    calls: impl IntoIterator<Item = Call>,
+) -> Result<(), Failure> {
+    let give_up_at = transport.now() + Duration::from_secs(60);
+    for call in calls {
+        while let Err(failure) = call.succeed(transport).await {
+            if transport.now() > give_up_at {
+                return Err(failure);
+            }
+            T::sleep(Duration::from_millis(200)).await;
+        }
+    }
+    Ok(())
+}
+
 /// One way to exhaust a resource.
 pub struct Contest {
     /// The name in reports and on the command line.
@@ -203,6 +220,11 @@ pub struct Contest {
     pub pause: Duration,
     /// The user of the ordinary client.
     ordinary_user: &'static str,
+    /// The size of its writes.
+    ordinary_bytes: usize,
+    /// How often the parties' user [fills](Contest::fill) the resource and the broker restarts,
+    /// before the contest begins.
+    pub restarts: i32,
     /// Makes a party's request from the numbers of the party and of the request.
     request: fn(i32, i32) -> Call,
 }
@@ -225,8 +247,7 @@ impl Contest {
             let request = requests::find_coordinator(key_type, "any");
             Call::new::<FindCoordinatorResponse>(&find_coordinator::API, 3, &request)
         };
-        let give_up_at = transport.now() + Duration::from_secs(60);
-        for call in [
+        let calls = [
             create(CONTESTED, self.partitions, self.topic_setting),
             create(QUIET, 1, None),
             find(0),
@@ -234,15 +255,27 @@ impl Contest {
             Call::commit("first"),
             Call::produce(CONTESTED, [(0, plain_batch(self.first_batch_bytes))]),
             Call::produce(QUIET, [(0, plain_batch(1))]),
-        ] {
-            while let Err(failure) = call.succeed(&mut transport).await {
-                if transport.now() > give_up_at {
-                    return Err(failure);
-                }
-                T::sleep(Duration::from_millis(200)).await;
+        ];
+        succeed_eventually(&mut transport, calls).await
+    }
+
+    /// Sends the parties' requests until one is refused. `restart` counts the earlier calls.
+    pub async fn fill(&self, mut transport: impl Transport, restart: i32) -> Result<(), Failure> {
+        log_in(&mut transport, "party").await?;
+        let party = self.parties + restart;
+        succeed_eventually(&mut transport, [(self.request)(party, 0)]).await?;
+        for number in 1.. {
+            if (self.request)(party, number).succeed(&mut transport).await.is_err() {
+                break;
             }
         }
         Ok(())
+    }
+
+    /// Waits until a broker that has restarted serves the ordinary client's topic and groups.
+    pub async fn await_restart(&self, mut transport: impl Transport) -> Result<(), Failure> {
+        log_in(&mut transport, "party").await?;
+        succeed_eventually(&mut transport, [Call::commit("first"), Call::fetch(QUIET, 1000)]).await
     }
 
     /// Runs a party until it fails, and returns why. `answered` gets the bytes of each request and
@@ -291,7 +324,7 @@ impl Contest {
         let end = transport.now() + self.span;
         let mut longest = Duration::ZERO;
         while transport.now() < end {
-            let write = Call::produce(QUIET, [(0, plain_batch(100_000))]);
+            let write = Call::produce(QUIET, [(0, plain_batch(self.ordinary_bytes))]);
             let new_group = format!("ordinary-{}", transport.now().as_millis());
             let configure = Call::configure(QUIET, "retention.ms", "-1");
             for call in [write, Call::fetch(QUIET, 1000), Call::commit(&new_group), configure] {

@@ -54,6 +54,12 @@ async fn begin(
     story.start(1).await;
     sim::set_network(Duration::from_micros(100), 64 << 10);
     contest.prepare(connect(story)).await.unwrap();
+    for restart in 0..contest.restarts {
+        contest.fill(connect(story), restart).await.unwrap();
+        story.stop(1).await;
+        story.start(1).await;
+        contest.await_restart(connect(story)).await.unwrap();
+    }
     if contest.has_slow_disk {
         story.broker(1).machine.disk(0).slow_down(Duration::from_millis(10), contest.span);
     }

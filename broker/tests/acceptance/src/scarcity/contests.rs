@@ -81,12 +81,19 @@ pub fn run(
         arguments: &["--memory", contest.memory],
         ..Setup::new(workspace, kind, if disk.is_some() { &mount_point } else { folder.path() })
     };
-    let server = setup.start()?;
-    let throttle = |_| throttle_writes(server.id(), disk.as_slice(), SLOW_DISK_RATE);
-    let _throttled = disk.as_ref().map(throttle).transpose()?;
+    let mut server = setup.start()?;
     let address = setup.address();
     let connect = || BlockingTransport::connect(address);
     finish(contest.prepare(connect()?))?;
+    // Kafka has no limit for what the parties fill.
+    for restart in (0..contest.restarts).filter(|_| !is_kafka) {
+        finish(contest.fill(connect()?, restart))?;
+        server.stop()?;
+        server = setup.start()?;
+        finish(contest.await_restart(connect()?))?;
+    }
+    let throttle = |_| throttle_writes(server.id(), disk.as_slice(), SLOW_DISK_RATE);
+    let _throttled = disk.as_ref().map(throttle).transpose()?;
     let ordinary = connect()?;
     ordinary.stream.set_read_timeout(Some(3 * STARVING))?;
     let served = Vec::from_iter((0..contest.parties).map(|_| AtomicUsize::new(0)));

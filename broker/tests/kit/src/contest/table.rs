@@ -31,6 +31,8 @@ const DEFAULT: Contest = Contest {
     burst_bytes: 0,
     pause: Duration::ZERO,
     ordinary_user: "ordinary",
+    ordinary_bytes: 100_000,
+    restarts: 0,
     request: write::<1_000_000>,
 };
 
@@ -41,9 +43,30 @@ pub static CONTESTS: &[Contest] = &[
         exhausts: &["request_memory"],
         memory: "128M",
         span: Duration::from_secs(100),
-        parties: 100,
+        parties: 250,
         rate: Some(50_000),
         ordinary_user: "party",
+        ordinary_bytes: 900_000,
+        ..DEFAULT
+    },
+    Contest {
+        name: "silent-senders",
+        exhausts: &["request_memory"],
+        memory: "128M",
+        parties: 80,
+        reconnects: true,
+        rate: Some(4),
+        burst_bytes: 900_000,
+        ordinary_bytes: 900_000,
+        ..DEFAULT
+    },
+    Contest {
+        name: "silent-pipelines",
+        memory: "128M",
+        parties: 43,
+        ordinary_user: "party",
+        ordinary_bytes: 900_000,
+        request: write_behind_waiting_requests,
         ..DEFAULT
     },
     Contest {
@@ -121,6 +144,15 @@ pub static CONTESTS: &[Contest] = &[
     Contest {
         name: "transactional-ids",
         exhausts: &["coordinator_memory"],
+        pause: Duration::from_millis(100),
+        request: new_transactional_id,
+        ..DEFAULT
+    },
+    Contest {
+        name: "restarts",
+        exhausts: &["coordinator_memory"],
+        span: Duration::from_secs(5),
+        restarts: 4,
         pause: Duration::from_millis(100),
         request: new_transactional_id,
         ..DEFAULT
@@ -228,6 +260,19 @@ pub const UNCONTESTED: &[(&[&str], &str)] = &[
 
 fn write<const BYTES: usize>(party: i32, _: i32) -> Call {
     Call::produce(CONTESTED, [(party % DEFAULT.partitions, plain_batch(BYTES))])
+}
+
+/// A fetch that outlasts the contest, as many small requests as a connection may have in flight,
+/// and then a large write. The party gets no response, and so falls silent.
+fn write_behind_waiting_requests(party: i32, number: i32) -> Call {
+    let fetch = requests::fetch(CONTESTED, [(1, 0)], 1 << 20);
+    let fetch = FetchRequest { min_bytes: 1, max_wait_ms: 500_000, ..fetch };
+    let mut call = Call::new::<FetchResponse>(&fetch::API, 12, &fetch);
+    let small =
+        Call::new::<MetadataResponse>(&metadata::API, 12, &requests::metadata(&[CONTESTED], false));
+    call.frame.extend(small.frame.repeat(63));
+    call.frame.extend(write::<3_000_000>(party, number).frame);
+    call
 }
 
 fn begin_segments<const BYTES: usize>(party: i32, number: i32) -> Call {
