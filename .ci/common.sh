@@ -78,6 +78,7 @@ install_suite_tools() {
     need iproute2 ip -V
     need nftables nft --version
     need e2fsprogs mkfs.ext4 -V
+    need xfsprogs mkfs.xfs -V
     install_missing
 }
 

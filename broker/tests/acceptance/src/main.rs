@@ -7,6 +7,7 @@
 //! | `power-cuts` | cuts the power under transactions; all consumers must go on by themselves |
 //! | `hostile` | runs malicious and overloading clients alongside well-behaved ones |
 //! | `scarcity` | lets clients compete for memory, a link and the logins; nobody may starve |
+//! | `volume` | stalls the volume, and lets it lose writes; memory must go on serving |
 //! | `exactly-once` | runs transactions, Kafka Streams and Kafka Connect while killing the broker |
 //! | `equality` | checks that compaction and retention give the same logs as in Apache Kafka |
 //! | `oracle` | runs the broker's tests of Kafka's answers against Apache Kafka itself |
@@ -64,6 +65,7 @@ mod shard_moves;
 mod soak;
 mod tier;
 mod updates;
+mod volume;
 mod year;
 
 use std::path::PathBuf;
@@ -113,6 +115,8 @@ enum Suite {
     Hostile(hostile::Arguments),
     /// Let clients compete for memory, a link and the logins (needs root)
     Scarcity(scarcity::Arguments),
+    /// Stall the volume, count its bytes at a stop, and let it lose writes (needs root)
+    Volume(volume::Arguments),
     /// Kill the broker under transactions, Kafka Streams and Kafka Connect; measure rebalances
     ExactlyOnce(exactly_once::Arguments),
     /// Check that compaction and retention give the same logs in Ringlog and Apache Kafka
@@ -156,6 +160,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::Year(arguments) => year::run(&workspace, &arguments),
         Suite::Hostile(arguments) => hostile::run(&workspace, &arguments),
         Suite::Scarcity(arguments) => scarcity::run(&workspace, &arguments),
+        Suite::Volume(arguments) => volume::run(&workspace, &arguments),
         Suite::ExactlyOnce(arguments) => exactly_once::run(&workspace, &arguments),
         Suite::Equality(arguments) => equality::run(&workspace, &arguments),
         Suite::Compaction(arguments) => compaction::run(&workspace, &arguments),

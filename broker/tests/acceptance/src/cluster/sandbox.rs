@@ -7,6 +7,7 @@
 //! time or on writes needs a control group of the machine, which exists only during that fault.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::fs::{self, File};
 use std::io::Read;
 use std::net::Ipv4Addr;
@@ -26,6 +27,8 @@ const OUTER_NAMESPACE: &str = "PERF_OUTER_NAMESPACE";
 const DISK_BYTES: u64 = 16 << 30;
 /// The file that stands in for `/etc/hosts`. It is on the sandbox's own tmpfs.
 const HOSTS: &str = "/run/netns/hosts";
+/// The smallest CPU quota that Linux accepts.
+const QUOTA_MIN: Duration = Duration::from_millis(1);
 /// The last byte of the clients' address.
 pub const CLIENTS: u8 = 254;
 
@@ -72,27 +75,80 @@ pub fn add_tap(name: &str, address: &str) -> Result<(), Failure> {
     ip(&format!("link set {name} up"))
 }
 
-/// The mount point of an ext4 file system on a loop device.
-pub struct Disk(PathBuf);
+/// The kinds of file system that a [`Disk`] can have.
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub enum FileSystem {
+    Ext4,
+    /// Needs xfsprogs
+    Xfs,
+}
+
+impl fmt::Display for FileSystem {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            FileSystem::Ext4 => "ext4",
+            FileSystem::Xfs => "xfs",
+        })
+    }
+}
+
+/// The mount point of a file system on a loop device.
+pub struct Disk(PathBuf, FileSystem);
 
 impl Disk {
-    /// Makes a file system of this size, and mounts it at `path`. To be called after [`enter`].
+    /// Makes an ext4 of this size, and mounts it at `path`. To be called after [`enter`].
     pub fn mount(path: &Path, bytes: u64) -> Result<Self, Failure> {
+        Disk::mount_as(FileSystem::Ext4, path, bytes)
+    }
+
+    /// Like [`Disk::mount`], with any kind of file system.
+    pub fn mount_as(file_system: FileSystem, path: &Path, bytes: u64) -> Result<Self, Failure> {
         assert!(is_entered()?, "refusing to change the host's mounts: call `enter` first");
-        let image = path.with_extension("ext4");
-        File::create(&image)?.set_len(bytes)?;
+        let disk = Self(path.into(), file_system);
+        File::create(disk.image())?.set_len(bytes)?;
         fs::create_dir_all(path)?;
-        // Without `-b`, a small file system gets blocks of 1 KiB, as no broker's disk has.
-        let options = ["-q", "-b", "4096", "-E", "lazy_journal_init"];
-        process::output_of(Command::new("mkfs.ext4").args(options).arg(&image))?;
-        let disk = Self(path.into());
+        let options: &[&str] = match file_system {
+            // Without `-b`, a small file system gets blocks of 1 KiB, as no broker's disk has.
+            FileSystem::Ext4 => &["-q", "-b", "4096", "-E", "lazy_journal_init"],
+            FileSystem::Xfs => &["-q"],
+        };
+        let mut mkfs = Command::new(format!("mkfs.{file_system}"));
+        process::output_of(mkfs.args(options).arg(disk.image()))?;
         disk.attach().map(|()| disk)
     }
 
+    /// The file that the loop device reads and writes.
+    fn image(&self) -> PathBuf {
+        self.0.with_extension("image")
+    }
+
     fn attach(&self) -> Result<(), Failure> {
+        let options = match self.1 {
+            FileSystem::Ext4 => "loop,noinit_itable",
+            FileSystem::Xfs => "loop",
+        };
         let mut mount = Command::new("mount");
-        mount.args(["-o", "loop,noinit_itable"]).arg(self.0.with_extension("ext4")).arg(&self.0);
-        process::output_of(&mut mount).map(drop)
+        process::output_of(mount.args(["-o", options]).arg(self.image()).arg(&self.0)).map(drop)
+    }
+
+    /// Changes options of the mount, such as `lazytime`.
+    pub fn remount(&self, options: &str) -> Result<(), Failure> {
+        let mut mount = Command::new("mount");
+        process::output_of(mount.args(["-o", &format!("remount,{options}")]).arg(&self.0)).map(drop)
+    }
+
+    /// Lets the device answer each write with an error. Its file must lie on an ext4.
+    pub fn refuse_writes(&self) -> Result<Held, Failure> {
+        Held::begin(r#"chattr +i "$0""#, r#"chattr -i "$0""#, &self.image())
+    }
+
+    /// Flushes the file system, and returns the bytes that the device has been given so far.
+    pub fn written_bytes(&self) -> Result<u64, Failure> {
+        const SECTOR_BYTES: u64 = 512;
+        process::output_of(Command::new("sync").arg("--file-system").arg(&self.0))?;
+        let counts = fs::read_to_string(format!("/sys/dev/block/{}/stat", self.device()?))?;
+        let sectors = counts.split_whitespace().nth(6).ok_or("the device counts no sectors")?;
+        Ok(sectors.parse::<u64>()? * SECTOR_BYTES)
     }
 
     /// Stops the file system without a flush, so that it loses what a power cut would take.
@@ -174,7 +230,9 @@ pub fn limit_thread(thread: u32, quota: Duration, period: Duration) -> Result<He
 
 /// The script that sets the CPU limit of the group `$0`, in version 1 of control groups.
 fn set_cpu_quota(quota: Duration, period: Duration) -> String {
-    let (quota, period) = (quota.as_micros(), period.as_micros());
+    // A fast machine needs so little time for a load that the quota can be below Linux's minimum.
+    let stretch = QUOTA_MIN.div_duration_f64(quota).max(1.0);
+    let (quota, period) = (quota.max(QUOTA_MIN).as_micros(), period.mul_f64(stretch).as_micros());
     format!("echo {period} >$0/cpu.cfs_period_us && echo {quota} >$0/cpu.cfs_quota_us")
 }
 
