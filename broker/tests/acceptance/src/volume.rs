@@ -40,9 +40,6 @@ pub struct Arguments {
     /// Run Apache Kafka in place of Ringlog in the part stalls, to compare the figures
     #[arg(long)]
     kafka: bool,
-    /// Mount ext4 without lazytime in the part stalls. The waits are then only reported
-    #[arg(long)]
-    without_lazytime: bool,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]

@@ -131,12 +131,6 @@ impl Disk {
         process::output_of(mount.args(["-o", options]).arg(self.image()).arg(&self.0)).map(drop)
     }
 
-    /// Changes options of the mount, such as `lazytime`.
-    pub fn remount(&self, options: &str) -> Result<(), Failure> {
-        let mut mount = Command::new("mount");
-        process::output_of(mount.args(["-o", &format!("remount,{options}")]).arg(&self.0)).map(drop)
-    }
-
     /// Lets the device answer each write with an error. Its file must lie on an ext4.
     pub fn refuse_writes(&self) -> Result<Held, Failure> {
         Held::begin(r#"chattr +i "$0""#, r#"chattr -i "$0""#, &self.image())

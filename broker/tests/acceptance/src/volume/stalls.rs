@@ -3,8 +3,8 @@
 //! The broker's volume is a file on a second file system. While that one is frozen, the volume
 //! completes nothing, not even the kernel's own writes. The broker's page cache still works.
 //!
-//! ext4 is mounted with `lazytime`, as `broker/docs/operating/host.md` recommends. Otherwise each
-//! write of any program can wait in the kernel, to record its file's modification time.
+//! On ext4 the waits are only reported. If a stall catches a commit of ext4's own journal, the
+//! kernel lets every writer sleep who changes the same metadata, such as a modification time.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{self, sleep};
@@ -58,7 +58,7 @@ pub fn run(
         }
         let worst = waits.iter().max().expect("there are bystanders").as_secs_f64();
         let what = format!("{case}: longest wait in {} rounds", arguments.rounds);
-        if arguments.kafka || arguments.without_lazytime {
+        if arguments.kafka || matches!(file_system, FileSystem::Ext4) {
             promises.note(&what, format!("{worst:.2} s"));
         } else {
             promises.at_most(&what, worst, WAITED_FOR_VOLUME.as_secs_f64(), "s");
@@ -83,10 +83,7 @@ fn measure(
     let folder = TemporaryFolder::new(workspace.work(), "stalls")?;
     let device = Disk::mount(&folder.path().join("device"), 2 * VOLUME_BYTES)?;
     let mount_point = folder.path().join("device/volume");
-    let volume = Disk::mount_as(file_system, &mount_point, VOLUME_BYTES)?;
-    if matches!(file_system, FileSystem::Ext4) && !arguments.without_lazytime {
-        volume.remount("lazytime")?;
-    }
+    let _volume = Disk::mount_as(file_system, &mount_point, VOLUME_BYTES)?;
     let kind = if arguments.kafka { Kind::Kafka } else { Kind::Ringlog { shards: 2 } };
     let log_dirs = format!("log.dirs={}", mount_point.join("data").display());
     let settings = [&SETTINGS[..], &[segment_setting, &log_dirs]].concat();
