@@ -260,15 +260,13 @@ fn a_large_request_stays_in_its_socket_while_its_connection_cannot_start_it() {
         FetchRequest { min_bytes: 1, max_wait_ms: 60_000, ..fetch_request(&topic, &[(0, 0)]) };
     let mut parked = Vec::from_iter((0..10).map(|_| broker.client()));
     for client in &mut parked {
-        // The responses to the small requests wait for that of the first one.
+        // No request of a connection begins while its Fetch waits.
         client.send(&fetch::API, 12, &waiting);
-        for _ in 0..63 {
-            client.send(&metadata::API, 12, &requests::metadata(&["t"], false));
-        }
         client.stream.write_all(&i32::to_be_bytes(5 << 20)).unwrap();
         client.stream.socket.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
-        // The kernel's buffers may take all of this, or only a part.
-        let _ = client.stream.write_all(&vec![1; 5 << 20]);
+        // The kernel's buffers may take all of this, or only a part. The last byte is missing,
+        // because the broker would refuse the whole request, and free its memory.
+        let _ = client.stream.write_all(&vec![1; (5 << 20) - 1]);
     }
     let held = scrape_fresh(&broker).sum("ringlog_memory_used_bytes", &[("use", "requests")]);
     // Before a pause takes effect, the kernel can fill the ring's 2 MiB of buffers.

@@ -323,11 +323,13 @@ fn cached_journal_bytes(story: &Story) -> usize {
     files.iter().filter(|(path, _)| path.ends_with(".cached")).map(|(_, bytes)| bytes.len()).sum()
 }
 
-/// Writes so much that emptying the journal is worthwhile, and returns the values.
+/// Writes so much to both topics that emptying the journal is worthwhile, and returns the values.
+/// A simulated kill lets its write complete, so one segment alone would never lack its records.
 async fn write_burst(story: &Story, round: u64) -> Vec<String> {
     let values = Vec::from_iter((0..4).map(|number| format!("{round}.{number:0>9000}")));
     for value in &values {
         story.produce("orders", value).await;
+        story.produce("other", value).await;
     }
     values
 }
@@ -339,6 +341,7 @@ fn a_kill_while_the_cached_journal_is_emptied_loses_nothing() {
         tell_with_log(ALONE, async move |story, log| {
             let broker = story.broker(1);
             story.create_topic("orders", 1, &[1], &[]).await;
+            story.create_topic("other", 1, &[1], &[]).await;
             let mut values = Vec::new();
             let mut was_emptied_early = false;
             for operations in 1.. {
@@ -356,6 +359,7 @@ fn a_kill_while_the_cached_journal_is_emptied_loses_nothing() {
                 let is_through = !broker.copy_files().contains_key(LIST);
                 was_emptied_early |= !is_through && cached_journal_bytes(&story) == 0;
                 assert_eq!(start_and_consume(&story).await, values, "step {operations}");
+                assert_eq!(story.consume("other", 0).await, values, "step {operations}");
                 if is_through {
                     break;
                 }
