@@ -99,10 +99,12 @@ fn withstand(
     promises: &mut Promises,
 ) -> Result<(), Failure> {
     let folder = TemporaryFolder::new(workspace.work(), "logins")?;
-    let setup = Setup {
-        settings: &SETTINGS,
-        ..Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path())
-    };
+    let setup = Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path());
+    // The registry gives requests through a proxy no login at a listener on loopback.
+    let listeners = format!("listeners=PLAINTEXT://0.0.0.0:{}", setup.port);
+    let advertised = format!("advertised.listeners=PLAINTEXT://{}", setup.address());
+    let settings = [&SETTINGS[..], &[&listeners, &advertised]].concat();
+    let setup = Setup { settings: &settings, ..setup };
     let server = setup.start()?;
     let address = setup.http_address();
     let right = Login { forwarded_for: attack.has_proxy.then_some("192.0.2.1"), ..RIGHT };
