@@ -17,6 +17,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use clap_complete::Shell;
 use ringlog_broker::cli::{BrokerArgs, Cli, Command};
+use ringlog_broker::log_writer::LogWriter;
 use ringlog_broker::{check, serve};
 use ringlog_client::Error;
 use ringlog_config::{
@@ -48,6 +49,9 @@ const ENDED_BY_SIGNAL: i32 = 130;
 
 /// The clocks of the process.
 const CLOCKS: serve::Clocks = serve::Clocks { wall_ms, now };
+
+/// It is set when the logging begins.
+static LOG_WRITER: OnceLock<LogWriter> = OnceLock::new();
 
 fn main() -> ExitCode {
     ringlog_shard::panics::abort_on_panic();
@@ -96,6 +100,9 @@ fn main() -> ExitCode {
         }
         Some(Command::Completions { shell }) => Ok(print_completions(shell)),
     };
+    if let Some(log) = LOG_WRITER.get() {
+        log.drain();
+    }
     match outcome {
         Ok(code) => code,
         Err(why) => {
@@ -320,13 +327,15 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> anyhow::Result<()> 
     let colours = format == LogFormat::Auto
         && std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+    let log = LogWriter::start(std::io::stderr()).context("the log's thread cannot start")?;
+    let log = LOG_WRITER.get_or_init(|| log);
     match format {
         LogFormat::Auto | LogFormat::Text => {
-            let writer = || loggers::SingleLines(std::io::stderr());
+            let writer = || loggers::SingleLines(log.clone());
             filtered.with(lines.with_target(false).with_ansi(colours).with_writer(writer)).init()
         }
         LogFormat::Json => {
-            let writer = || loggers::WithLoggerNames(std::io::stderr());
+            let writer = || loggers::WithLoggerNames(log.clone());
             filtered.with(lines.json().with_writer(writer)).init()
         }
     }
