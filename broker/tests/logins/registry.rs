@@ -277,12 +277,20 @@ fn a_stranger_at_the_same_address_delays_nobody_and_displaces_nobody() {
     });
     assert_eq!(begin("first:first-secret").receive(), json!([]));
 
+    strangers.extend((0..4).map(|guess| begin(&format!("alice:{guess}"))));
+    wait_until("the guesses at alice", || failures() == 61 + 4);
     // These guesses wait, and are more than the port has room for.
-    for guess in 0..1100 {
+    for guess in 4..1100 {
         drop(begin(&format!("alice:{guess}")));
     }
     assert_eq!(begin("first:first-secret").receive(), json!([]));
     assert_eq!(running.code("GET /subjects", ""), 200);
+
+    // Made-up names get the few attempts that the guesses at alice have left, and no more.
+    strangers.extend((0..100).map(|name| begin(&format!("{name}:guess"))));
+    wait_until("the guesses at made-up names", || failures() >= 61 + 8);
+    assert_eq!(begin("first:first-secret").receive(), json!([]));
+    assert_eq!(failures(), 61 + 8);
 }
 
 #[test]

@@ -2,12 +2,13 @@
 //!
 //! One address has only a few attempts at a time for each user, and a failed attempt is given back
 //! only after the delay of a failed login. Many people can share an address, so guesses at one user
-//! delay no other user. Behind a proxy that names its clients, those also take turns at a user's
-//! attempts.
+//! delay no other user. A client can make names up, so the names that have never logged in from an
+//! address also share a few attempts. Behind a proxy that names its clients, those take turns.
 //!
 //! Invariant: how long a guess waits does not depend on whether it is right.
 
 use std::collections::HashSet;
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -24,8 +25,10 @@ use crate::lock::lock;
 
 /// The attempts of one address at one user that are checked or delayed at a time.
 const ATTEMPTS_MAX: usize = 4;
-/// The most failures that are remembered. Each takes about 200 bytes.
-const FAILURES_MAX: usize = 4 << 10;
+/// The same for all unknown users of an address together. Guesses at one of them leave half.
+const UNKNOWN_USERS_ATTEMPTS_MAX: usize = 2 * ATTEMPTS_MAX;
+/// The most failures that are remembered, and the most known users. Each takes about 200 bytes.
+const REMEMBERED_MAX: usize = 4 << 10;
 
 /// A user name that is tried from an address. A client chooses the name, so this has its digest.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -93,11 +96,32 @@ impl ConnectionLogin {
     }
 }
 
+/// The same number of attempts for each owner.
+struct AttemptLines<Owner> {
+    attempts: OwnerPermits<Owner>,
+    /// Each client of a proxy has only a few places in the line for an owner's attempts.
+    places: OwnerPermits<(Owner, Option<IpAddr>)>,
+}
+
+impl<Owner: Clone + Eq + Hash> AttemptLines<Owner> {
+    fn new(attempts: usize) -> AttemptLines<Owner> {
+        AttemptLines { attempts: OwnerPermits::new(attempts), places: OwnerPermits::new(attempts) }
+    }
+
+    /// Waits for one of the owner's attempts, for a request with these `headers`.
+    async fn acquire(&self, owner: Owner, headers: &HeaderMap) -> [OwnedSemaphorePermit; 2] {
+        let place = self.places.acquire((owner.clone(), forwarded_for(headers))).await;
+        [place, self.attempts.acquire(owner).await]
+    }
+}
+
 /// The attempts of all clients.
 pub(super) struct LoginAttempts {
-    by_user: OwnerPermits<GuessedUser>,
-    /// Each client of a proxy has only a few places in the line for a user's attempts.
-    by_forwarded_client: OwnerPermits<(GuessedUser, Option<IpAddr>)>,
+    by_user: AttemptLines<GuessedUser>,
+    /// A guess at a user who is not in `known_users` also needs one of these of its address.
+    at_unknown_users: AttemptLines<IpAddr>,
+    /// The users who have logged in, each with that address.
+    known_users: Mutex<HashSet<GuessedUser>>,
     /// The claims that have failed lately.
     failures: Mutex<HashSet<LoginClaim>>,
 }
@@ -105,8 +129,9 @@ pub(super) struct LoginAttempts {
 impl Default for LoginAttempts {
     fn default() -> LoginAttempts {
         LoginAttempts {
-            by_user: OwnerPermits::new(ATTEMPTS_MAX),
-            by_forwarded_client: OwnerPermits::new(ATTEMPTS_MAX),
+            by_user: AttemptLines::new(ATTEMPTS_MAX),
+            at_unknown_users: AttemptLines::new(UNKNOWN_USERS_ATTEMPTS_MAX),
+            known_users: Mutex::default(),
             failures: Mutex::default(),
         }
     }
@@ -121,55 +146,49 @@ impl LoginAttempts {
         connection: &'a ConnectionLogin,
         settings: &LoginSettings,
     ) -> LoginAttempt<'a> {
+        let mut permits = Vec::new();
+        let mut is_guess = false;
         // A running application repeats its accepted claim, and one with an outdated password its
         // failed claim. Neither learns anything, so neither is guessing.
-        let is_accepted = lock(&connection.0).accepted.as_ref() == Some(&claim);
-        if !is_accepted {
+        if lock(&connection.0).accepted.as_ref() != Some(&claim) {
             connection.set(LoginProgress::Attempting, None);
-        }
-        let mut permits = None;
-        if !is_accepted && !lock(&self.failures).contains(&claim) {
-            let client = (claim.user.clone(), forwarded_for(headers));
-            let place = self.by_forwarded_client.acquire(client).await;
-            permits = Some([place, self.by_user.acquire(claim.user.clone()).await]);
+            is_guess = !lock(&self.failures).contains(&claim);
+            if is_guess {
+                permits.extend(self.by_user.acquire(claim.user.clone(), headers).await);
+            }
+            // A repeated failure costs a check too, so it must not crowd the known users either.
+            if !is_guess || !lock(&self.known_users).contains(&claim.user) {
+                permits.extend(self.at_unknown_users.acquire(claim.user.source, headers).await);
+            }
         }
         let delay = Duration::from_millis(settings.failure_delay_ms.try_into().unwrap_or(0));
-        LoginAttempt { all: self, connection, claim, permits, delay }
-    }
-
-    /// Makes room for new failures. Call it every few seconds.
-    pub fn forget_failures(&self) {
-        lock(&self.failures).clear();
+        LoginAttempt { all: self, connection, claim, permits, is_guess, delay }
     }
 }
 
-/// A claim that is being checked. Unless it succeeds, its attempt is given back only after the
+/// A claim that is being checked. Unless a guess succeeds, its attempt is given back only after the
 /// delay, also if its client has left.
 pub(super) struct LoginAttempt<'a> {
     all: &'a LoginAttempts,
     connection: &'a ConnectionLogin,
     claim: LoginClaim,
-    /// A claim that is no guess has none.
-    permits: Option<[OwnedSemaphorePermit; 2]>,
+    permits: Vec<OwnedSemaphorePermit>,
+    is_guess: bool,
     delay: Duration,
 }
 
 impl LoginAttempt<'_> {
     pub fn succeed(mut self) {
         self.connection.set(LoginProgress::LoggedIn, Some(self.claim.clone()));
-        self.permits = None;
+        self.permits.clear();
+        remember(&self.all.known_users, self.claim.user.clone());
     }
 
     /// Waits until the failure may be answered.
     pub async fn fail(self) {
         let LoginAttempt { all, connection, delay, .. } = self;
         connection.set(LoginProgress::Attempting, None);
-        {
-            let mut failures = lock(&all.failures);
-            if failures.len() < FAILURES_MAX {
-                failures.insert(self.claim.clone());
-            }
-        }
+        remember(&all.failures, self.claim.clone());
         drop(self);
         tokio::time::sleep(delay).await;
         connection.set(LoginProgress::None, None);
@@ -178,12 +197,24 @@ impl LoginAttempt<'_> {
 
 impl Drop for LoginAttempt<'_> {
     fn drop(&mut self) {
-        if let (Some(permits), Ok(runtime)) = (self.permits.take(), Handle::try_current()) {
-            let delay = self.delay;
+        if self.is_guess
+            && !self.permits.is_empty()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let (permits, delay) = (std::mem::take(&mut self.permits), self.delay);
             runtime.spawn(async move {
                 tokio::time::sleep(delay).await;
                 drop(permits);
             });
         }
     }
+}
+
+/// Adds an item to a bounded set. What is forgotten comes back with its client's next login.
+fn remember<T: Eq + Hash>(set: &Mutex<HashSet<T>>, item: T) {
+    let mut set = lock(set);
+    if set.len() >= REMEMBERED_MAX {
+        set.clear();
+    }
+    set.insert(item);
 }

@@ -290,7 +290,6 @@ impl HttpLogins {
     pub fn expire(&self) {
         let now = (self.node.clocks.now)();
         lock(&self.checked).retain(|_, it| now < it.until);
-        self.attempts.forget_failures();
         lock(&self.lines).report();
     }
 }

@@ -38,16 +38,23 @@ const RIGHT: Login<'static> = Login { user: "ordinary", password: "secret", forw
 /// What the strangers try.
 struct Attack {
     name: &'static str,
-    user: &'static str,
+    /// Without one, each login has another name.
+    user: Option<&'static str>,
     /// Whether each login has another password. Otherwise all have one that is outdated.
     is_guessing: bool,
     has_proxy: bool,
 }
 
-const ATTACKS: [Attack; 3] = [
-    Attack { name: "another user", user: "party", is_guessing: true, has_proxy: false },
-    Attack { name: "an outdated password", user: RIGHT.user, is_guessing: false, has_proxy: false },
-    Attack { name: "the same user", user: RIGHT.user, is_guessing: true, has_proxy: true },
+const ATTACKS: [Attack; 4] = [
+    Attack { name: "another user", user: Some("party"), is_guessing: true, has_proxy: false },
+    Attack { name: "made-up names", user: None, is_guessing: true, has_proxy: false },
+    Attack {
+        name: "an old password",
+        user: Some(RIGHT.user),
+        is_guessing: false,
+        has_proxy: false,
+    },
+    Attack { name: "the same user", user: Some(RIGHT.user), is_guessing: true, has_proxy: true },
 ];
 
 impl Login<'_> {
@@ -118,10 +125,8 @@ fn withstand(
             for number in (0..).take_while(|_| !is_over.load(Relaxed)) {
                 let password = &if attack.is_guessing { number } else { 0 }.to_string();
                 let forwarded_for = attack.has_proxy.then_some("192.0.2.2");
-                drop(send(
-                    address,
-                    &Login { user: attack.user, password, forwarded_for }.request(number),
-                ));
+                let user = attack.user.unwrap_or(password);
+                drop(send(address, &Login { user, password, forwarded_for }.request(number)));
                 thread::sleep(GUESS_INTERVAL);
             }
         });
@@ -137,12 +142,9 @@ fn withstand(
     promises.exactly(&what("right logins that were refused"), refused, 0);
     if attack.is_guessing {
         let guesses = Page::scrape(address)?.sum(FAILURES, &[]);
-        promises.at_most(
-            &what("guesses"),
-            guesses / began.elapsed().as_secs_f64(),
-            41.0,
-            "a second",
-        );
+        let rate = guesses / began.elapsed().as_secs_f64();
+        let rate_max = if attack.user.is_some() { 41.0 } else { 81.0 };
+        promises.at_most(&what("guesses"), rate, rate_max, "a second");
     }
     let has_warned = http::get(address, "/health")?.1.contains("Many logins");
     promises.of_speed(|it| {
