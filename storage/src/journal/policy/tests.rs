@@ -457,7 +457,10 @@ fn a_short_slowness_of_the_volume_is_bridged_each_time() {
 fn in_a_stall_the_last_room_is_for_a_quiet_log_whose_direct_write_is_caught() {
     let mut bench = Bench::new(JournalKind::Cached, 3);
     bench.journal(0, 200);
-    bench.journal(1, SIZE * 6 / 10);
+    for _ in 0..6 {
+        assert_eq!(bench.produce(1, 50_000), WriteRoute::Journal);
+        bench.write(SIZE / 10);
+    }
     for caught in [0, 1] {
         bench.logs[caught].log.write_all();
         bench.logs[caught].log.take_ops(&mut Vec::new());
