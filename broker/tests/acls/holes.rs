@@ -138,13 +138,17 @@ fn a_peer_link_needs_cluster_action_for_as_long_as_it_is_open() {
         client
     };
     let is_open = |client: &mut Client| {
-        std::io::Read::read(&mut client.stream, &mut [0; 1024]).map_or_else(
-            |error| {
-                assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
-                false
-            },
-            |bytes| bytes > 0,
-        )
+        loop {
+            match std::io::Read::read(&mut client.stream, &mut [0; 1024]) {
+                Ok(bytes) => return bytes > 0,
+                // Linux does not restart the read of a socket that has a timeout.
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                Err(error) => {
+                    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+                    return false;
+                }
+            }
+        }
     };
     assert!(!is_open(&mut open()));
     grant(&broker, &[(ClusterAction, Resource::CLUSTER)]);
