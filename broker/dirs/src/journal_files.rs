@@ -1,4 +1,4 @@
-//! Opens and empties the files of a [journal](ringlog_storage::journal). Everything here blocks.
+//! Opens and empties the files of a [journal]. Everything here blocks.
 
 use std::io;
 use std::path::PathBuf;
