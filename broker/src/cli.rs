@@ -13,6 +13,7 @@ use ringlog_tools::group::GroupArgs;
 use ringlog_tools::kafka_script::KafkaScriptArgs;
 use ringlog_tools::local::LocalArgs;
 use ringlog_tools::log::LogArgs;
+use ringlog_tools::mirror::MirrorArgs;
 use ringlog_tools::probe::ProbeArgs;
 use ringlog_tools::produce::ProduceArgs;
 use ringlog_tools::quota::QuotaArgs;
@@ -102,6 +103,8 @@ pub enum Command {
     SchemaWorker,
     /// Show the health of a cluster, balance it, or take a broker out of it
     Cluster(ClusterArgs),
+    /// Keep a live copy of another Kafka cluster with the same offsets, and switch to it
+    Mirror(Box<MirrorArgs>),
     /// Run a cluster on this machine until you press Ctrl-C
     Local(LocalArgs),
     /// Make this stopped controller the only voter, after a majority of the voters is lost for

@@ -71,6 +71,7 @@ fn main() -> ExitCode {
         Some(Command::Settings(args)) => Ok(run_tool(|out| settings::run(&args, out))),
         Some(Command::LogLevel(args)) => Ok(run_tool(|out| settings::run_log_level(&args, out))),
         Some(Command::Transaction(args)) => Ok(run_tool(|out| transaction::run(&args, out))),
+        Some(Command::Mirror(args)) => Ok(run_tool(|_| ringlog_tools::mirror::run(&args))),
         Some(Command::User(args)) => Ok(run_tool(|out| user::run(&args, out))),
         Some(Command::Acl(args)) => Ok(run_tool(|out| acl::run(&args, out))),
         Some(Command::Quota(args)) => Ok(run_tool(|out| quota::run(&args, out))),

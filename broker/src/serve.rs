@@ -51,10 +51,14 @@ use ringlog_metadata::quota::{QuotaBuckets, QuotaWindow};
 use ringlog_metadata::topic_config::ConfigSources;
 pub use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
+use ringlog_mirror::Agents;
 use ringlog_net::connections;
 use ringlog_net::connections::ConnectionQuotas;
 use ringlog_net::own_controller::BrokerMessage;
-use ringlog_node::{ClosedLog, ProcessState, ShardMessage, ShardStartup, close_logs};
+use ringlog_net::resolver::ListenerSecurity;
+use ringlog_node::{
+    ClosedLog, ProcessState, ShardMessage, ShardStartup, SharedMirrors, close_logs,
+};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{FileOperation, PRODUCER_HISTORIES, RootFiles};
 use ringlog_shard::fs::{DataDir, FileLock, Volume};
@@ -90,6 +94,7 @@ pub struct Server {
     status: Arc<SharedStatus>,
     membership: join::MembershipHandle,
     _watcher: Option<CertificateWatcher>,
+    _mirror_agents: Option<Agents>,
 }
 
 /// Starts serving. This waits until a controller has registered the broker, and its logs are open.
@@ -217,6 +222,7 @@ impl StartingBroker {
             cleaning_shards: Default::default(),
             offline: Default::default(),
             tier: Default::default(),
+            mirrors: SharedMirrors::new(read_source_security),
             taken_producer_ids: logs::taken_producer_ids(&logs, image),
             share_sessions: Default::default(),
             stopped: Default::default(),
@@ -234,6 +240,12 @@ impl StartingBroker {
         if let Some(http) = &http {
             http.serve(handle.remote().wrapping(ShardMessage::Query));
         }
+        let queries = handle.remote().wrapping(ShardMessage::Query);
+        let agents = Agents::start(shared.config.clone(), Arc::clone(&status), queries)
+            .context("the thread for mirrors cannot be started")?;
+        if let Some(agents) = &agents {
+            shared.mirrors.agents.get_or_init(|| agents.thread());
+        }
         let config = shared.config.clone();
         let serving = Arc::clone(&status);
         let on_ready = Box::new(move || {
@@ -245,8 +257,22 @@ impl StartingBroker {
         let dirs = Arc::clone(&shared.dirs);
         let serve = MembershipMessage::Serve { shards, offline, dirs, is_intact, on_ready };
         shared.cluster.post(serve);
-        Ok(Server { handle, shared, http, status, membership, _watcher: self.watcher })
+        Ok(Server {
+            handle,
+            shared,
+            http,
+            status,
+            membership,
+            _watcher: self.watcher,
+            _mirror_agents: agents,
+        })
     }
+}
+
+/// Reads the file with the TLS and the login of a mirror's source.
+fn read_source_security(path: &str) -> Result<ListenerSecurity, String> {
+    let security = ringlog_mirror::source::security(path).map_err(|error| error.message)?;
+    Ok(ListenerSecurity { tls: security.tls, credentials: security.credentials })
 }
 
 /// Writes the log line that ends a start, which took `elapsed`.

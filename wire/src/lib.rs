@@ -31,6 +31,7 @@ pub mod error;
 pub mod frame;
 pub mod header;
 pub mod link;
+pub mod mirror;
 pub mod names;
 pub mod properties;
 pub mod records;

@@ -108,6 +108,12 @@ pub trait Message: Wire + Default {
         Self::read_from(version, &mut Reader::new(bytes))
     }
 
+    /// Like [`Message::read`], for a sender that is not trusted. The body may have at most
+    /// `elements_max` array elements, which bounds the memory of the result.
+    fn read_at_most(version: i16, bytes: &[u8], elements_max: usize) -> Result<Self> {
+        Self::read_from(version, &mut Reader::limited(bytes, elements_max))
+    }
+
     /// Reads a body and leaves what follows it.
     fn read_from(version: i16, input: &mut Reader<'_>) -> Result<Self> {
         Self::decode(Self::form(version), input)

@@ -240,7 +240,7 @@ fn now(request: &Request<'_>, response: &impl Message) -> Handled {
     Ok(ControllerOutcome::Now(request.response_target().respond(response).bytes))
 }
 
-fn status(result: Result<(), MetadataError>) -> StatusResponse {
+pub(crate) fn status(result: Result<(), MetadataError>) -> StatusResponse {
     let (error_code, error_message) = MetadataError::fields(result);
     StatusResponse { throttle_time_ms: 0, error_code, error_message }
 }

@@ -7,7 +7,7 @@
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::codec::{ELEMENT_WEIGHT, REQUEST_ELEMENTS_MAX};
 use ringlog_wire::message::Message;
-use ringlog_wire::{DecodeError, Reader, link};
+use ringlog_wire::{DecodeError, Reader, link, mirror};
 
 use super::BadRequest;
 use crate::Request;
@@ -141,6 +141,11 @@ macro_rules! requests {
             $(if api.key == wire::$module::API.key {
                 return decode::<wire::$module::$request>;
             })*
+            if api.key == mirror::ALTER.key {
+                return decode::<mirror::AlterMirrorRequest>;
+            } else if api.key == mirror::DESCRIBE.key {
+                return decode::<mirror::DescribeMirrorsRequest>;
+            }
             // The parsers of these two count the elements themselves.
             let limits_itself = api.key == wire::produce::API.key || api.key == link::API.key;
             assert!(limits_itself, "the request of each API must be listed in api/cost.rs");

@@ -21,6 +21,7 @@ use ringlog_wire::api::list_config_resources::ListConfigResourcesResponse;
 use ringlog_wire::api::quorum::{EpochResponse, StatusResponse};
 use ringlog_wire::api::update_raft_voter::UpdateRaftVoterResponse;
 use ringlog_wire::api::vote::VoteResponse;
+use ringlog_wire::mirror::DescribeMirrorsResponse;
 
 use super::{HandlerOutcome, Request, forward};
 use crate::guard::message_of;
@@ -60,6 +61,7 @@ whole! {
     describe_acls: DescribeAclsResponse { error_message: message() }
     describe_cluster: DescribeClusterResponse { error_message: message() }
     describe_log_dirs: DescribeLogDirsResponse {}
+    describe_mirrors: DescribeMirrorsResponse {}
     describe_quotas: DescribeClientQuotasResponse { error_message: message(), entries: None }
     envelope: EnvelopeResponse {}
     epoch: EpochResponse {}

@@ -23,7 +23,7 @@ use ringlog_wire::{ErrorCode, frame};
 
 use self::refusals::ForwardableRequest;
 use super::{BadRequest, ELEMENTS_MAX, EncodedResponse, HandlerOutcome, MetadataCache, Request};
-use crate::outcome::EnvelopedRequest;
+use crate::outcome::{EnvelopedRequest, OwnRequest};
 
 pub use crate::outcome::ForwardFailure;
 /// The shortest wait for the controller, whatever the request's timeout is. It covers an election.
@@ -129,7 +129,8 @@ pub fn create_on_first_use<R: Message>(
     if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
         wrapped.is_optional = true;
         wrapped.creates = creates;
-        wrapped.own = (creator == AutoTopicCreator::Broker).then_some(create);
+        wrapped.own =
+            (creator == AutoTopicCreator::Broker).then_some(OwnRequest::CreateTopics(create));
     }
     outcome
 }
@@ -144,7 +145,7 @@ pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> H
     let mut outcome = call(request, &create_topics::API, CREATE_TOPICS_VERSION, &create, respond);
     if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
         wrapped.wait = Duration::from_millis(create.timeout_ms.unsigned_abs().into());
-        wrapped.own = Some(create);
+        wrapped.own = Some(OwnRequest::CreateTopics(create));
     }
     outcome
 }
@@ -193,7 +194,10 @@ pub fn for_broker(topic: CreatableTopic) -> EnvelopedRequest {
         principal: Principal::ANONYMOUS,
         wait: WAIT_MIN,
         is_optional: false,
-        own: Some(CreateTopicsRequest { topics: vec![topic], ..Default::default() }),
+        own: Some(OwnRequest::CreateTopics(CreateTopicsRequest {
+            topics: vec![topic],
+            ..Default::default()
+        })),
         creates: None,
         check: None,
         bytes: 0,

@@ -14,8 +14,9 @@ use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicPartition};
-use ringlog_metrics::audit::{Actor, AuditLog, Auditor, Entrance};
+use ringlog_metrics::audit::{Actor, Auditor, Entrance};
 use ringlog_metrics::offline::OfflinePartitions;
+use ringlog_metrics::status::SharedStatus;
 use ringlog_partition::replica::{ClaimedTransactionalId, ReplicaRole};
 use ringlog_partition::topics::{PartitionLocation, Topics};
 use ringlog_storage::LogConfig;
@@ -49,8 +50,8 @@ pub struct MetadataCache {
     pub stopping: bool,
     /// The rights that this shard has refused.
     pub audit: AuthorizationAudit,
-    /// Where the node reports administrative changes.
-    pub audit_log: Arc<AuditLog>,
+    /// The node's audit log, and what its threads report.
+    pub status: Arc<SharedStatus>,
 }
 
 impl MetadataCache {
@@ -71,7 +72,7 @@ impl MetadataCache {
     /// Writes audit lines in the name of a request's client.
     pub fn auditor(&self, request: &Request<'_>) -> Auditor {
         let Request { principal, peer, client_id, .. } = *request;
-        self.audit_log.auditor(Actor::new(principal, peer, client_id, Entrance::Broker))
+        self.status.audit_log.auditor(Actor::new(principal, peer, client_id, Entrance::Broker))
     }
 
     /// The claim of a request that has passed the check of its right to `transactional_id`.

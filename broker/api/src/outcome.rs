@@ -15,6 +15,7 @@ use ringlog_wire::api::create_topics::CreateTopicsRequest;
 use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
+use ringlog_wire::mirror::AlterMirrorRequest;
 
 use crate::describe_share_group_offsets::ShareOffsetsCall;
 use crate::forward::AutoTopicCreation;
@@ -104,6 +105,19 @@ pub struct PartitionCall {
     pub respond: Respond<PartitionResponses>,
 }
 
+/// A request that a broker sends with its own rights, and so without an envelope.
+pub enum OwnRequest {
+    /// The broker needs a topic.
+    CreateTopics(CreateTopicsRequest),
+    /// A mirror's agent on this broker asks for a change.
+    AlterMirror {
+        /// The agent's request.
+        body: AlterMirrorRequest,
+        /// The correlation id that the agent expects in the response.
+        correlation_id: i32,
+    },
+}
+
 /// A request for the active controller, in its envelope.
 pub struct EnvelopedRequest {
     /// The request, with its client's principal and address.
@@ -116,7 +130,7 @@ pub struct EnvelopedRequest {
     /// briefly for a controller in another process, and not at all if there is none.
     pub is_optional: bool,
     /// A request that the broker sends under its own principal, in place of the envelope.
-    pub own: Option<CreateTopicsRequest>,
+    pub own: Option<OwnRequest>,
     /// The kind of coordinator whose topic the request creates, if it does.
     pub creates: Option<CoordinatorKind>,
     /// What must pass before the request is forwarded. Otherwise it is [`ForwardFailure::Invalid`].

@@ -10,6 +10,7 @@ use ringlog_metadata::access::AclOperation::{
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::link;
 use ringlog_wire::message::Message;
+use ringlog_wire::mirror;
 
 use self::ApiHandler::{Fetch, Produce, Share};
 use self::ForwardingMode::{AfterChecks, Always, Never};
@@ -28,6 +29,7 @@ use super::{
 };
 use crate::controller::{ControllerCall, Handled};
 use crate::cost::RequestCostLimit;
+use crate::mirrors;
 use crate::pieces::{ListLayout, PIECE_BYTES};
 use crate::right::RequiredRight::{Nothing, Screened, Viewed};
 use crate::right::{Refuse, RequiredRight};
@@ -508,6 +510,17 @@ const fn share_state<A: ShareStateApi>() -> ApiSpec {
 static LINK: ApiSpec =
     served(&link::API, cluster(&[ClusterAction], denied::close), ApiHandler::Link);
 
+/// Ringlog's own APIs for mirrors. Only the client [`mirror::CLIENT_ID`] and Ringlog's brokers are
+/// told of them. A broker that runs a mirror's agent has ClusterAction.
+#[rustfmt::skip]
+static MIRRORS: [ApiSpec; 2] = [
+    row(&mirror::ALTER, cluster(&[Alter, ClusterAction], denied::forwarded),
+        Plain(decoded!(mirrors::alter)))
+        .and_controllers(mirrors::alter_on_controller).forwarded_after_checks(),
+    row(&mirror::DESCRIBE, cluster(&[Describe, ClusterAction], denied::describe_mirrors),
+        Plain(decoded!(mirrors::describe))).large_response(),
+];
+
 /// One more than the largest key that the table has room for.
 const KEYS: usize = 128;
 
@@ -529,7 +542,7 @@ static BY_KEY: [Option<&ApiSpec>; KEYS] = {
 pub fn find(listener: ListenerKind, key: i16) -> Option<&'static ApiSpec> {
     let row = match BY_KEY.get(usize::try_from(key).ok()?) {
         Some(row) => (*row)?,
-        None => Some(&LINK).filter(|row| row.api.key == key)?,
+        None => MIRRORS.iter().chain([&LINK]).find(|row| row.api.key == key)?,
     };
     row.is_served_by(listener).then_some(row)
 }
@@ -538,19 +551,27 @@ fn served_by(listener: ListenerKind) -> impl Iterator<Item = &'static Api> {
     TABLE.iter().filter(move |row| row.is_served_by(listener)).map(|row| row.api)
 }
 
-fn respond_to_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
-    // A broker's client id is `ringlog-NODE-PURPOSE`.
+/// Whether a request comes from a Ringlog node, whose client id is `ringlog-NODE-PURPOSE`.
+fn is_from_ringlog(request: &Request<'_>) -> bool {
     let node_id = request.client_id.and_then(|id| id.strip_prefix("ringlog-")?.split_once('-'));
-    let is_ringlog = node_id.is_some_and(|(node_id, _)| node_id.parse::<i32>().is_ok());
-    let link = (is_ringlog && metadata.config.cluster.pushes).then_some(LINK.api);
-    api_versions::handle(metadata, request, served_by(ListenerKind::Broker).chain(link))
+    node_id.is_some_and(|(node_id, _)| node_id.parse::<i32>().is_ok())
+}
+
+fn respond_to_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
+    let link = (is_from_ringlog(request) && metadata.config.cluster.pushes).then_some(LINK.api);
+    let knows_mirrors = request.client_id == Some(mirror::CLIENT_ID);
+    let mirrors = MIRRORS.iter().filter(|_| knows_mirrors).map(|row| row.api);
+    let served = served_by(ListenerKind::Broker).chain(link).chain(mirrors);
+    api_versions::handle(metadata, request, served)
 }
 
 fn respond_with_controller_versions(
     call: &mut ControllerCall<'_>,
     request: &Request<'_>,
 ) -> Handled {
-    api_versions::handle_on_controller(call, request, served_by(ListenerKind::Controller))
+    let mirrors = is_from_ringlog(request).then_some(&mirror::ALTER);
+    let served = served_by(ListenerKind::Controller).chain(mirrors);
+    api_versions::handle_on_controller(call, request, served)
 }
 
 #[cfg(test)]
@@ -560,7 +581,8 @@ mod tests {
     #[test]
     fn every_api_that_wire_lists_has_a_row_and_no_other_key_has_one() {
         assert!(served_by(ListenerKind::Broker).eq(wire::API_LIST));
-        for key in (i16::MIN..=i16::MAX).filter(|key| *key != link::API.key) {
+        let own = [link::API.key, mirror::ALTER.key, mirror::DESCRIBE.key];
+        for key in (i16::MIN..=i16::MAX).filter(|key| !own.contains(key)) {
             assert_eq!(find(ListenerKind::Broker, key).map(|row| row.api), wire::find(key));
         }
         assert!(find(ListenerKind::Controller, wire::produce::API.key).is_none());
@@ -568,7 +590,7 @@ mod tests {
 
     #[test]
     fn a_forwarded_api_is_served_by_controllers_and_can_fail_without_one() {
-        for row in TABLE.iter().filter(|row| row.forwarding != Never) {
+        for row in TABLE.iter().chain(&MIRRORS).filter(|row| row.forwarding != Never) {
             assert!(row.is_served_by(ListenerKind::Controller), "{}", row.api.name);
             // This panics for an API that has no error response.
             let _ = forward::refusals::ForwardableRequest::decode(row.api, row.api.max, &[]);

@@ -35,6 +35,8 @@ pub struct BootstrapServers {
     credentials: Option<Arc<SaslCredentials>>,
     client_id: String,
     shortcut: Option<(String, SocketAddr)>,
+    /// The most bytes and array elements of a response, if the brokers are not trusted.
+    response_limits: Option<(u32, usize)>,
 }
 
 impl BootstrapServers {
@@ -47,6 +49,7 @@ impl BootstrapServers {
             credentials: None,
             client_id: "ringlog".into(),
             shortcut: None,
+            response_limits: None,
         }
     }
 
@@ -79,6 +82,12 @@ impl BootstrapServers {
     #[must_use]
     pub fn with_shortcut(self, advertised: String, socket: SocketAddr) -> BootstrapServers {
         BootstrapServers { shortcut: Some((advertised, socket)), ..self }
+    }
+
+    /// Sets the most bytes and array elements of a response, for brokers that are not trusted.
+    #[must_use]
+    pub fn with_response_limits(self, bytes_max: u32, elements_max: usize) -> BootstrapServers {
+        BootstrapServers { response_limits: Some((bytes_max, elements_max)), ..self }
     }
 
     /// The TLS and the login of each connection.
@@ -184,7 +193,11 @@ impl BrokerClient {
 
     /// Asks for the API versions, and logs in.
     fn begin(stream: MaybeTlsStream<TcpStream>, broker: BootstrapServers) -> Result<BrokerClient> {
-        let connection = Connection::new(stream, &broker.client_id);
+        let mut connection = Connection::new(stream, &broker.client_id);
+        if let Some((bytes_max, elements_max)) = broker.response_limits {
+            connection.response_bytes_max = bytes_max;
+            connection.response_elements_max = Some(elements_max);
+        }
         let mut client = BrokerClient { connection, broker, state: ConnectionState::Usable };
         let code = client.connection.ask_versions(0).map_err(|error| {
             let why = client.fail(error);

@@ -76,6 +76,8 @@ pub struct Connection {
     pub client_id: String,
     /// The size in bytes of the largest response that is accepted.
     pub response_bytes_max: u32,
+    /// The most array elements that [`Connection::call`] decodes, if the broker is not trusted.
+    pub response_elements_max: Option<usize>,
     correlation_id: i32,
     versions: ApiVersionsResponse,
 }
@@ -110,6 +112,7 @@ impl Connection {
             stream,
             client_id: client_id.into(),
             response_bytes_max: RESPONSE_BYTES_MAX,
+            response_elements_max: None,
             correlation_id: 0,
             versions: ApiVersionsResponse::default(),
         }
@@ -159,7 +162,12 @@ impl Connection {
         request: &impl Message,
     ) -> Result<R, CallError> {
         let id = self.send(api, version, |out| request.write(version, out))?;
-        decode(api, version, &self.receive(api, version, id)?)
+        let body = self.receive(api, version, id)?;
+        match self.response_elements_max {
+            None => decode(api, version, &body),
+            Some(elements_max) => R::read_at_most(version, &body, elements_max)
+                .map_err(|error| FailureCause::Decode(error).of(api, version)),
+        }
     }
 
     /// Asks which API versions and features the broker supports, and returns its error code. The

@@ -107,12 +107,18 @@ impl Admin {
     }
 
     /// Sends a request that any broker can answer.
-    pub(crate) fn call<Q: Message, R: Message>(&mut self, api: &Api, request: &Q) -> Result<R> {
+    ///
+    /// # Errors
+    /// No broker answers, or it lacks the API.
+    pub fn call<Q: Message, R: Message>(&mut self, api: &Api, request: &Q) -> Result<R> {
         self.with_any(|client| client.call(api, request))
     }
 
-    /// Sends a request to the broker with this id.
-    pub(crate) fn call_at<Q: Message, R: Message>(
+    /// Sends a request to the broker with this id, which [`Admin::running_brokers`] has named.
+    ///
+    /// # Errors
+    /// The broker does not answer, or lacks the API.
+    pub fn call_at<Q: Message, R: Message>(
         &mut self,
         id: i32,
         api: &Api,

@@ -7,8 +7,8 @@ use ringlog_wire::api::list_offsets::{
     ListOffsetsTopic,
 };
 
-use crate::error::{Error, Result};
-use crate::handle::{Admin, PartitionKey, RETRY_PAUSE, by_topic, now};
+use crate::error::{Error, Result, check_topic};
+use crate::handle::{Admin, PartitionKey, RETRY_PAUSE, by_topic, name_of, now};
 
 /// How often the leaders are asked at most. A report should rather have a gap than wait for a
 /// broker that is down.
@@ -56,6 +56,25 @@ impl Admin {
             offsets.insert(index, offset?);
         }
         Ok(offsets)
+    }
+
+    /// The high watermarks of all partitions of the named topics, by topic and in the order of the
+    /// partitions.
+    ///
+    /// # Errors
+    /// A topic does not exist, or a partition has no leader.
+    pub fn end_offsets(&mut self, topics: &[String]) -> Result<BTreeMap<String, Vec<i64>>> {
+        let mut keys = Vec::new();
+        for topic in self.metadata(Some(topics))? {
+            let name = name_of(&topic);
+            check_topic(name, topic.error_code, &None)?;
+            keys.extend(topic.partitions.iter().map(|it| (name.to_string(), it.partition_index)));
+        }
+        let mut ends = BTreeMap::<String, Vec<i64>>::new();
+        for ((topic, _), end) in self.offsets(&keys, LATEST, false) {
+            ends.entry(topic).or_default().push(end?);
+        }
+        Ok(ends)
     }
 
     /// The bounds of each partition. With `read_committed`, the end is the last stable offset.

@@ -97,6 +97,7 @@ const HEALTH_CHECKS: &[Check] = &[
     missing_signing_keys,
     unusable_bucket,
     failing_backups,
+    stopped_mirrors,
     missing_topics,
     refused_schemas_topic,
     leaderless_partitions,
@@ -117,6 +118,7 @@ const WARNINGS: &[Check] = &[
     many_partitions,
     lagging_compaction,
     growing_lag,
+    incomplete_mirrors,
     stuck_letters,
     settled_transactions,
     saturated_shards,
@@ -522,6 +524,14 @@ fn unusable_bucket(broker: &BrokerSnapshot) -> Vec<String> {
 /// The backups of all shards usually fail for the same reason, so one of them stands for all.
 fn failing_backups(broker: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(broker.status.backups.values().find_map(|shard| shard.problem.clone()))
+}
+
+fn stopped_mirrors(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.status.mirrors.problems()
+}
+
+fn incomplete_mirrors(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.status.mirrors.warnings()
 }
 
 fn full_disk(broker: &BrokerSnapshot) -> Vec<String> {

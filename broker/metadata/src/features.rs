@@ -123,6 +123,20 @@ pub fn has_marker_sender(features: &[FeatureRange]) -> bool {
     features.iter().any(|range| range.name == MARKER_SENDER)
 }
 
+/// Another feature that only marks a registration. A node that has it knows
+/// [mirrors](crate::mirror).
+const MIRRORS: &str = "ringlog.mirrors";
+
+/// The range with which a node says that it knows mirrors.
+pub fn mirrors() -> FeatureRange {
+    FeatureRange { name: MIRRORS.into(), min: 0, max: 1 }
+}
+
+/// Whether a registration has the feature of [`mirrors`].
+pub fn has_mirrors(features: &[FeatureRange]) -> bool {
+    features.iter().any(|range| range.name == MIRRORS)
+}
+
 /// Levels of a fresh cluster, in the order Kafka writes them.
 pub const FRESH: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),

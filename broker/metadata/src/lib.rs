@@ -42,6 +42,7 @@ pub mod image;
 pub mod internal_topics;
 mod isolation;
 pub mod map;
+pub mod mirror;
 pub mod no_effect;
 mod offset_reset;
 pub mod placement;

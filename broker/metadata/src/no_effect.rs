@@ -67,6 +67,7 @@ pub fn warnings(delta: &MetadataDelta) -> Vec<String> {
         for (name, value) in configs.iter() {
             let (noun, reason) = match *kind {
                 _ if before.is_some_and(|before| before.get(name) == Some(value)) => continue,
+                _ if crate::mirror::is_state(name) => continue,
                 // The broker itself chooses the settings with which these topics are created.
                 RESOURCE_TOPIC
                     if before.is_none() && CoordinatorKind::of_topic(resource).is_some() =>

@@ -64,6 +64,10 @@ pub struct TopicRules {
     pub min_isr: usize,
     /// Whether a produced batch may name the offset at which the log has to end.
     pub takes_conditions: bool,
+    /// Whether the topic is a mirror's copy, to which only its source's batches are appended.
+    pub is_read_only: bool,
+    /// Whether the cluster has ever had a mirror, so that a log may have another cluster's batches.
+    pub may_have_copies: bool,
 }
 
 impl Default for TopicRules {
@@ -80,6 +84,8 @@ impl Default for TopicRules {
             verifies_transactions: true,
             min_isr: 1,
             takes_conditions: false,
+            is_read_only: false,
+            may_have_copies: false,
         }
     }
 }
@@ -203,6 +209,8 @@ impl TopicRules {
             },
             min_isr: values.number(topic_config::MIN_INSYNC_REPLICAS).max(1) as usize,
             takes_conditions: topic == SCHEMAS_TOPIC,
+            is_read_only: sources.image.is_read_only(topic),
+            may_have_copies: sources.image.producer_id_floor() > 0,
             verifies_transactions: sources
                 .broker_value("transaction.partition.verification.enable")
                 .is_none_or(|value| trim(value).eq_ignore_ascii_case("true")),

@@ -35,6 +35,7 @@ pub mod limiter;
 pub mod log_dirs;
 pub mod loggers;
 pub mod login_events;
+pub mod mirrors;
 pub mod offline;
 pub mod outcomes;
 mod query;

@@ -63,6 +63,7 @@ pub fn page(snapshots: &[ShardSnapshot], info: &ProcessInfo) -> String {
     crate::bucket::families(&mut text, info.status.bucket.as_ref());
     logins(&mut text, &info.status);
     crate::backups::families(&mut text, &info.status);
+    crate::mirrors::families(&mut text, &info.status.mirrors);
     console(&mut text, &info.status);
     crate::registry::families(&mut text, &info.status.registry);
     refusals(&mut text, snapshots, &info.status);

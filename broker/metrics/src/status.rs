@@ -17,6 +17,7 @@ use crate::audit::{AuditCounts, AuditLog};
 use crate::cpu_limit::CpuLimitStatus;
 use crate::internal_errors::InternalErrors;
 use crate::login_events::HttpLoginFailures;
+use crate::mirrors::MirrorReports;
 use crate::quorum::QuorumMetrics;
 use crate::refusals::RefusalMetrics;
 use crate::registry::RegistryStatus;
@@ -211,6 +212,8 @@ pub struct BackupStatus {
 /// The state of the process at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProcessStatus {
+    /// What the shards and the agents report about mirrors.
+    pub mirrors: MirrorReports,
     /// Present while the broker has no active controller.
     pub controller_outage: Option<ControllerOutage>,
     /// Present if this node has a controller, as a single node does.

@@ -173,6 +173,11 @@ impl OutgoingLink {
         OutgoingLink::new(TargetListener::Controller, purpose, node_id)
     }
 
+    /// A link to a broker of another cluster, whose logs and quotas see this `client_id`.
+    pub fn as_client(client_id: &str) -> OutgoingLink {
+        OutgoingLink { client_id: client_id.into(), ..OutgoingLink::to_broker("", -1) }
+    }
+
     fn new(target: TargetListener, purpose: &str, node_id: i32) -> OutgoingLink {
         OutgoingLink {
             client_id: format!("ringlog-{node_id}-{purpose}"),
@@ -586,6 +591,11 @@ impl OutgoingLink {
             self.abort(reactor, Some("it is not the active controller".into()));
         }
         Some(decoded)
+    }
+
+    /// The bytes of memory that the link holds for responses.
+    pub fn buffer_bytes(&self) -> usize {
+        self.input.capacity()
     }
 
     /// Keeps a response's memory for the next one.

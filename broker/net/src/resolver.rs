@@ -68,6 +68,7 @@ pub enum TargetListener {
 }
 
 /// What a listener demands of this node.
+#[derive(Clone, Default)]
 pub struct ListenerSecurity {
     /// Present if the connection uses TLS.
     pub tls: Option<ClientTls>,
@@ -96,6 +97,12 @@ impl AddressResolver {
             brokers: protection(&config.broker_tls, &config.broker_login),
             controllers: protection(&config.controller_tls, &config.controller_login),
         }
+    }
+
+    /// A resolver for the brokers of another cluster, which demand this `security`.
+    pub fn for_other_cluster(security: ListenerSecurity) -> AddressResolver {
+        let controllers = ListenerSecurity::default();
+        AddressResolver { cache: Arc::default(), own: None, brokers: security, controllers }
     }
 
     /// What the listener at `address` demands. The process's own controller demands nothing.

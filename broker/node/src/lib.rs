@@ -10,6 +10,7 @@
 //! | `components` | the routing of requests, messages and events; the balancing of the shards |
 //! | `shares` | share sessions, share fetches, and the share partitions of this shard's logs |
 //! | `requests` | produces, fetches and the other requests that take more than one turn |
+//! | `mirroring` | the copying of other clusters' partitions |
 //! | `peers` | connections to other brokers: transaction markers, and one follower for each |
 //! | `replication` | both ends of replication, by Fetch or over peer links; repair |
 //! | `tier` | uploads to the bucket, and reads from it |
@@ -44,6 +45,7 @@ mod files;
 mod logs;
 mod memory;
 mod message;
+mod mirroring;
 mod peers;
 mod replication;
 mod requests;
@@ -51,7 +53,7 @@ mod service;
 mod shares;
 mod tier;
 
-pub use self::context::shared::{ClosedLog, ProcessState, StoppedShard};
+pub use self::context::shared::{ClosedLog, ProcessState, SharedMirrors, StoppedShard};
 pub use self::logs::closing::close_logs;
 pub use self::logs::lifecycle::{OpenedLog, open_at_start};
 pub use self::memory::loans::{MemoryLoans, borrowed_bytes_max};

@@ -15,6 +15,7 @@ pub mod condition;
 pub mod datadir;
 pub mod fetch_session;
 pub mod gather;
+pub mod mirror;
 pub mod refused;
 pub mod replica;
 pub mod slab;

@@ -16,6 +16,7 @@ mod follower;
 pub mod isr_changes;
 mod leader;
 pub mod lifecycle;
+mod mirrored;
 pub mod pusher;
 pub mod receiver;
 pub mod schedule;
@@ -31,6 +32,7 @@ use std::sync::Arc;
 use follower::FollowerState;
 pub use follower::{FetchPosition, FollowerError, WRITE_WAIT_MAX};
 pub use leader::{FollowerFetch, IsrChange, LeaderState, RemoteReplica};
+pub use mirrored::READ_ONLY;
 use ringlog_ids::{ShardId, WallTime};
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metadata::rules::TopicRules;
@@ -187,6 +189,8 @@ pub struct Partition<M: ChunkAllocator> {
     tiers_made: u32,
     /// How often readers were woken because something has arrived from the bucket.
     bucket_wakes: u32,
+    /// On a leader, the offset below which the log has the batches of a mirror's source.
+    copied_end: i64,
     state: RoleState,
     high_watermark: i64,
     /// The durable offset at the last `advance`. Waiting followers are woken when it grows.
@@ -224,6 +228,7 @@ impl<M: ChunkAllocator> Partition<M> {
             is_recovered: false,
             tiers_made: 0,
             bucket_wakes: 0,
+            copied_end: 0,
             state: RoleState::Follower(FollowerState::new(NO_LEADER)),
             high_watermark,
             announced: 0,
@@ -250,6 +255,7 @@ impl<M: ChunkAllocator> Partition<M> {
         let leads = self.apply_tier_role(node_id, metadata) && role == ReplicaRole::Leader;
         let has_changed = leads != self.is_leader() || metadata.leader_epoch != self.leader_epoch;
         self.leader_epoch = metadata.leader_epoch;
+        self.copied_end = self.find_copied_end();
         let leader_id = if role == ReplicaRole::Follower { metadata.leader } else { NO_LEADER };
         let follows_it =
             matches!(&self.state, RoleState::Follower(it) if it.leader_id == leader_id);
@@ -424,7 +430,7 @@ impl<M: ChunkAllocator> Partition<M> {
         if self.opens_transaction(header, AppendOrigin::Client) {
             return Err(ErrorCode::InvalidTxnState);
         }
-        self.check_leader()?;
+        self.check_writable(header)?;
         let appended = self.log.append_in_place(wall_time, header, self.leader_epoch, make);
         self.appended(header, appended)
     }
@@ -464,7 +470,7 @@ impl<M: ChunkAllocator> Partition<M> {
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
     ) -> Result<AppendInfo, ErrorCode> {
-        self.check_leader()?;
+        self.check_writable(batch.header())?;
         let appended = self.log.append_from(origin, wall_time, memory, batch, self.leader_epoch);
         self.appended(batch.header(), appended)
     }
@@ -475,6 +481,10 @@ impl<M: ChunkAllocator> Partition<M> {
         appended: Result<AppendInfo, AppendError>,
     ) -> Result<AppendInfo, ErrorCode> {
         let appended = appended.map_err(append_error)?;
+        if appended.duplicate && self.is_false_duplicate(header, &appended) {
+            // The client then begins a new epoch, and sends the batch again.
+            return Err(ErrorCode::OutOfOrderSequenceNumber);
+        }
         if header.is_transactional() && !appended.duplicate {
             self.verifications.end(header.producer_id);
         }
@@ -562,6 +572,9 @@ impl<M: ChunkAllocator> Partition<M> {
         out: &mut PartitionProgress,
     ) -> Result<AppendInfo, ErrorCode> {
         self.check_leader()?;
+        if self.rules.is_read_only {
+            return Err(READ_ONLY);
+        }
         if self.is_under_min_isr() {
             return Err(ErrorCode::NotEnoughReplicas);
         }
@@ -705,7 +718,9 @@ impl<M: ChunkAllocator> Partition<M> {
             }
         }
         match &self.state {
-            RoleState::Leader(leader) => leader.check_invariants(self.leader_epoch, &self.log),
+            RoleState::Leader(leader) => {
+                leader.check_invariants(self.leader_epoch, &self.rules, &self.log)
+            }
             RoleState::Follower(_) => assert!(!self.has_waiters(), "only a leader takes writes"),
         }
     }

@@ -20,6 +20,7 @@ use ringlog_wire::batch::{
 use ringlog_wire::error::ErrorCode;
 
 use crate::condition::AppendCondition;
+use crate::replica::READ_ONLY;
 
 /// The most invalid records of one batch that a refusal lists.
 pub const RECORD_PROBLEMS_MAX: usize = 100;
@@ -195,7 +196,12 @@ fn check_header(batch: &Batch<'_>, rules: &TopicRules) -> Result<(), ProduceErro
     let header = batch.header();
     assert!(header.size() >= HEADER_BYTES, "parse() checked it");
     let is_conditional = || rules.takes_conditions && AppendCondition::of(header).is_some();
-    let (code, why) = if header.base_offset != 0 && !is_conditional() {
+    let (code, why) = if rules.is_read_only {
+        (
+            READ_ONLY,
+            "The topic is a mirror of another cluster, and is read-only until it is promoted.",
+        )
+    } else if header.base_offset != 0 && !is_conditional() {
         (ErrorCode::InvalidRecord, "The base offset of a produced batch must be 0.")
     } else if header.size() > rules.message_bytes_max {
         (ErrorCode::MessageTooLarge, "The batch is larger than max.message.bytes.")

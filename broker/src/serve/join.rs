@@ -272,8 +272,11 @@ fn start_membership(
 fn registration(config: &Config, log_dirs: Vec<Uuid>) -> BrokerRegistrationRequest {
     // An operator who has chosen an interval for heartbeats gets that interval.
     let is_fast = !config.statics.contains_key("broker.heartbeat.interval.ms");
-    let ranges =
-        features::supported().into_iter().chain([features::log_ends(), features::marker_sender()]);
+    let ranges = features::supported().into_iter().chain([
+        features::log_ends(),
+        features::marker_sender(),
+        features::mirrors(),
+    ]);
     let ranges = ranges.chain((!config.has_bucket()).then(features::no_bucket));
     let features = ranges.chain(is_fast.then(features::fast_heartbeats)).map(Feature::from);
     let listeners = topology::endpoints(config).into_iter().map(|endpoint| Listener {

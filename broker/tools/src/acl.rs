@@ -258,9 +258,14 @@ pub fn run(args: &AclArgs, out: &mut String) -> Result<(), Error> {
         AclCommand::Delete(selection) => delete(client, selection.filters()?, &mut rows),
     };
     if done.is_ok() || !rows.is_empty() {
-        out.push_str(&table::render(&HEAD, &Vec::from_iter(rows.into_iter().map(Acl::cells))));
+        out.push_str(&table(rows));
     }
     done
+}
+
+/// The table in which the commands print ACLs.
+pub(crate) fn table(acls: impl IntoIterator<Item = Acl>) -> String {
+    table::render(&HEAD, &Vec::from_iter(acls.into_iter().map(Acl::cells)))
 }
 
 /// One ACL, in the words of `ringlog acl list`.

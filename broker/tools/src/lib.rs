@@ -5,7 +5,7 @@
 //! [`user`] and [`quota`] manage what clients may do, and the console shares their functions.
 //! [`settings`] shows and changes settings and log levels, and [`transaction`] ends hanging
 //! transactions. [`kafka_script`] stands in for Kafka's scripts in the container image. [`schema`]
-//! manages a schema registry through the client in [`registry`].
+//! manages a schema registry through the client in [`registry`]. [`mirror`] copies another cluster.
 //!
 //! Invariant: a command prints only its result on standard output. A failure gives the exit code of
 //! its kind ([`output::report`]) and one sentence that says what to do.
@@ -21,6 +21,7 @@ pub mod kafka_script;
 mod line;
 pub mod local;
 pub mod log;
+pub mod mirror;
 pub mod names;
 pub mod output;
 pub mod probe;

@@ -15,6 +15,7 @@ mod access;
 mod cluster;
 mod exchange;
 mod groups;
+mod mirrors;
 mod settings;
 mod topics;
 
@@ -61,6 +62,7 @@ fn describer(api: &Api) -> Option<Describe> {
         wire::unregister_controller::API => cluster::unregister_controller,
         wire::add_raft_voter::API => cluster::add_voter,
         wire::remove_raft_voter::API => cluster::remove_voter,
+        ringlog_wire::mirror::ALTER => mirrors::alter,
         _ => return None,
     })
 }

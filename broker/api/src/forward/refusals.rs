@@ -56,6 +56,7 @@ use ringlog_wire::api::update_features::{self, UpdateFeaturesRequest, UpdateFeat
 use ringlog_wire::api::{Api, expire_delegation_token};
 use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
+use ringlog_wire::mirror::{self, AlterMirrorRequest};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::{EncodedResponse, ResponseTarget, config_results};
@@ -159,6 +160,7 @@ impl ForwardableRequest {
             }
             add_raft_voter::API => with_status(AddRaftVoterRequest::read(version, body)?),
             remove_raft_voter::API => with_status(RemoveRaftVoterRequest::read(version, body)?),
+            mirror::ALTER => with_status(AlterMirrorRequest::read(version, body)?),
             _ => unreachable!("{} is not forwarded", api.name),
         })
     }

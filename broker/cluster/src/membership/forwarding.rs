@@ -11,14 +11,16 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::forward::{CREATE_TOPICS_VERSION, ForwardFailure};
 use ringlog_api::frame_response;
-use ringlog_api::outcome::EnvelopedRequest;
+use ringlog_api::outcome::{EnvelopedRequest, OwnRequest};
 use ringlog_metadata::cluster::fair_queue::FairQueue;
 use ringlog_net::link::OutgoingLink;
 use ringlog_net::resolver::AddressResolver;
 use ringlog_shard::ShardSender;
+use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
 use ringlog_wire::api::envelope::{self, EnvelopeResponse};
-use ringlog_wire::message::Message as _;
+use ringlog_wire::message::Message;
+use ringlog_wire::mirror::{self, AlterMirrorResponse};
 use ringlog_wire::{ErrorCode, frame};
 
 use super::requests::RETRY_PAUSE;
@@ -67,13 +69,17 @@ fn respond(
 }
 
 /// Turns the response to an [`EnvelopedRequest::own`] request into that of an envelope.
-fn as_if_wrapped(response: CreateTopicsResponse) -> EnvelopeResponse {
+fn as_if_wrapped(
+    api: &Api,
+    version: i16,
+    correlation_id: i32,
+    response: impl Message,
+) -> EnvelopeResponse {
     if response.errors().contains(&ErrorCode::NotController) {
         return EnvelopeResponse { error_code: ErrorCode::NotController, ..Default::default() };
     }
-    let version = CREATE_TOPICS_VERSION;
     let mut framed =
-        frame_response(&create_topics::API, version, 0, |out| response.write(version, out));
+        frame_response(api, version, correlation_id, |out| response.write(version, out));
     let response_data = Some(framed.split_off(frame::SIZE_BYTES));
     EnvelopeResponse { response_data, ..Default::default() }
 }
@@ -186,7 +192,12 @@ impl ForwardingManager {
             next.request.wrapped.times_sent += 1;
             let EnvelopedRequest { envelope, own, .. } = &next.request.wrapped;
             match own {
-                Some(own) => self.link.send(reactor, &create_topics::API, TIMEOUT, |_| own.clone()),
+                Some(OwnRequest::CreateTopics(body)) => {
+                    self.link.send(reactor, &create_topics::API, TIMEOUT, |_| body.clone())
+                }
+                Some(OwnRequest::AlterMirror { body, .. }) => {
+                    self.link.send(reactor, &mirror::ALTER, TIMEOUT, |_| body.clone())
+                }
                 None => self.link.send(reactor, &envelope::API, TIMEOUT, |_| envelope.clone()),
             }
         }
@@ -199,10 +210,20 @@ impl ForwardingManager {
         shards: &ShardSender<ClusterNotice>,
         bytes: &[u8],
     ) {
-        let response = self.link.received(reactor, bytes).and_then(|it| match *it.api {
-            create_topics::API => self.link.decode(reactor, &it).map(as_if_wrapped),
-            _ => self.link.decode(reactor, &it),
-        });
+        let Some(frame) = self.link.received(reactor, bytes) else { return };
+        let response =
+            match self.queue.get_mut(0).and_then(|sent| sent.request.wrapped.own.as_ref()) {
+                None => self.link.decode(reactor, &frame),
+                Some(OwnRequest::CreateTopics(_)) => {
+                    let response = self.link.decode::<_, CreateTopicsResponse>(reactor, &frame);
+                    response.map(|body| as_if_wrapped(frame.api, CREATE_TOPICS_VERSION, 0, body))
+                }
+                Some(OwnRequest::AlterMirror { correlation_id, .. }) => {
+                    let response = self.link.decode::<_, AlterMirrorResponse>(reactor, &frame);
+                    response
+                        .map(|body| as_if_wrapped(frame.api, frame.version, *correlation_id, body))
+                }
+            };
         let Some(EnvelopeResponse { response_data, error_code, metadata_offset }) = response else {
             return;
         };

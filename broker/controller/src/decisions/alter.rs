@@ -136,15 +136,18 @@ impl Controller {
         let existing = self.image().configs_of(resource.kind, name);
         let existing = existing.map(|configs| (**configs).clone()).unwrap_or_default();
         let start = if replace { Configs::new() } else { existing.clone() };
+        let named = resource.changes.iter().map(|(name, ..)| name);
         let next = match resource.kind {
             RESOURCE_TOPIC => {
-                let next = apply_changes(resource, start, &existing)?;
+                let mut next = apply_changes(resource, start, &existing)?;
+                self.protect_mirrors(Some(name), named, &existing, &mut next)?;
                 let is_known = |name: &str| topic_config::find(name).is_some();
                 self.check_topic(name, &without_inherited(&next, &existing, is_known))?;
                 next
             }
             RESOURCE_BROKER => {
-                let next = apply_changes(resource, start, &existing)?;
+                let mut next = apply_changes(resource, start, &existing)?;
+                self.protect_mirrors(None, named, &existing, &mut next)?;
                 self.check_broker(name, resource, &existing, &next)?;
                 next
             }

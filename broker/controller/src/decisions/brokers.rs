@@ -430,6 +430,10 @@ fn check_registration(image: &MetadataImage, broker: &BrokerImage) -> Result<(),
     {
         return Err(ErrorCode::InvalidRegistration);
     }
+    // Such a broker would take writes to the mirrors' topics.
+    if !features::has_mirrors(&broker.features) && !image.mirrors().is_empty() {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
     let supports = |(name, level): (&String, &i16)| {
         broker.features.iter().any(|it| it.name == *name && (it.min..=it.max).contains(level))
     };

@@ -30,9 +30,9 @@ pub const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
 pub const PARTITIONS_MAX: usize = 1_000_000;
 
 /// A topic that passed every check.
-struct ValidatedTopic {
+pub(super) struct ValidatedTopic {
     topic: Uuid,
-    configs: BTreeMap<String, String>,
+    pub(super) configs: BTreeMap<String, String>,
     /// The replicas of each partition, by partition index.
     partitions: Vec<Vec<i32>>,
 }
@@ -91,7 +91,11 @@ impl Controller {
             (0, number) => i64::from(number.max(0)),
             (assigned, _) => assigned as i64,
         };
-        let total = request.topics.iter().map(count).sum::<i64>();
+        self.check_partition_count(request.topics.iter().map(count).sum())
+    }
+
+    /// Checks that one request may create this many partitions.
+    pub(super) fn check_partition_count(&self, total: i64) -> Result<(), MetadataError> {
         let policy = |text: &str| Err(MetadataError::new(ErrorCode::PolicyViolation, text));
         if total > PARTITIONS_PER_REQUEST_MAX {
             return policy("Excessively large number of partitions per request.");
@@ -102,7 +106,7 @@ impl Controller {
         Ok(())
     }
 
-    fn plan(
+    pub(super) fn plan(
         &self,
         topic: &CreatableTopic,
         planned: usize,
@@ -193,7 +197,12 @@ impl Controller {
 
     /// Appends a new topic's records in Kafka's order: Topic, its Configs, ClearElr if the topic
     /// sets `min.insync.replicas`, and its Partitions.
-    fn records_of(&self, name: &str, plan: ValidatedTopic, out: &mut Vec<MetadataRecord>) {
+    pub(super) fn records_of(
+        &self,
+        name: &str,
+        plan: ValidatedTopic,
+        out: &mut Vec<MetadataRecord>,
+    ) {
         let topic_id = plan.topic;
         out.push(MetadataRecord::Topic(TopicRecord { name: name.to_string(), topic_id }));
         let clears_elr = self.has_elr() && plan.configs.contains_key(MIN_INSYNC_REPLICAS);

@@ -33,7 +33,12 @@ impl Controller {
         let (once, mut results) = distinct_topics(request);
         let present = self.image().partition_count();
         for topic in once {
-            let grown = self.grow(topic, present, &mut records);
+            let grown = if self.image().is_read_only(&topic.name) {
+                let text = "A mirror topic has the partitions of its source. Add them there.";
+                Err(MetadataError::new(ErrorCode::PolicyViolation, text))
+            } else {
+                self.grow(topic, present, &mut records)
+            };
             results.push(result(&topic.name, grown));
         }
         let mut response = CreatePartitionsResponse { throttle_time_ms: 0, results };
@@ -48,7 +53,7 @@ impl Controller {
 
     /// Validates one topic and appends its new partitions to `records`. `all` is the cluster's
     /// current partition count.
-    fn grow(
+    pub(super) fn grow(
         &self,
         topic: &CreatePartitionsTopic,
         all: usize,

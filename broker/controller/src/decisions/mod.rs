@@ -12,6 +12,7 @@
 //! | settings and features | `alter`, `upgrade` |
 //! | SCRAM users and delegation tokens | `users`, `tokens` |
 //! | ACLs and quotas | `acls`, `quotas` |
+//! | mirrors of other clusters | `mirrors` |
 //!
 //! [`ControllerNode`] is one member of the quorum. It runs a [`Controller`] while its
 //! [`Quorum`](crate::quorum::Quorum) leads. A single node is a quorum with one member.
@@ -32,6 +33,7 @@ mod elections;
 mod grow;
 mod leaders;
 mod machine;
+mod mirrors;
 mod node;
 pub(crate) mod outage;
 mod placement;

@@ -317,7 +317,9 @@ impl ControllerNode {
     fn registration(&self) -> ControllerRegistrationRequest {
         let Endpoint { name, host, port, security_protocol } =
             self.node.controller_endpoint.clone();
-        let ranges = features::supported().into_iter().chain([features::fast_heartbeats()]);
+        let ranges = features::supported()
+            .into_iter()
+            .chain([features::fast_heartbeats(), features::mirrors()]);
         let features = ranges.map(Feature::from);
         ControllerRegistrationRequest {
             controller_id: self.node.id,

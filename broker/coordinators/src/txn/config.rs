@@ -52,6 +52,9 @@ pub struct TxnConfig {
     /// The finalized level of the feature `transaction.version`, 0 to 2. It applies to the
     /// coordinator's own aborts. For a client's request, the request's API version decides instead.
     pub transaction_version: i16,
+    /// A transactional id with a lower producer id gets a new one at its next InitProducerId,
+    /// because a mirror's source may have used that id too.
+    pub producer_id_floor: i64,
 }
 
 impl Default for TxnConfig {
@@ -63,6 +66,7 @@ impl Default for TxnConfig {
             transaction_remove_expired_transaction_cleanup_interval_ms: 60 * 60 * 1000,
             add_partitions_to_txn_retry_backoff_max_ms: 100,
             transaction_version: 2,
+            producer_id_floor: 0,
         }
     }
 }

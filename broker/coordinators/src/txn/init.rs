@@ -93,7 +93,7 @@ impl TransactionCoordinator {
                 Err(ErrorCode::ConcurrentTransactions)
             }
             _ => {
-                let given = next(&before, expected, ids)?;
+                let given = next(&before, expected, self.config.producer_id_floor, ids)?;
                 self.change(now_ms, &id, before.initialized(given, timeout_ms, now_ms), out);
                 Ok((given.producer_id, given.producer_epoch))
             }
@@ -123,15 +123,16 @@ fn holds(transaction: &Transaction, producer_id: i64, producer_epoch: i16) -> bo
         || transaction.previous_producer_id == producer_id && producer_epoch >= EPOCH_EXHAUSTED
 }
 
-/// The producer id and epoch that InitProducerId returns next.
+/// The producer id and epoch that InitProducerId returns next. An id below `id_floor` is replaced.
 fn next(
     before: &Transaction,
     expected: Expected,
+    id_floor: i64,
     ids: ProducerIds<'_>,
 ) -> Result<AssignedProducerId, ErrorCode> {
     let epoch = before.producer_epoch;
     let keeps = expected.is_none_or(|(_, expected)| expected == epoch);
-    if before.is_exhausted() && keeps {
+    if (before.is_exhausted() || before.producer_id < id_floor) && keeps {
         let producer_id = ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?;
         let last_producer_epoch = expected.map_or(NO_PRODUCER_EPOCH, |_| epoch);
         return Ok(AssignedProducerId { producer_id, producer_epoch: 0, last_producer_epoch });

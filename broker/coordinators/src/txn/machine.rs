@@ -252,6 +252,7 @@ impl TransactionCoordinator {
     /// not write the state that an abort of level 2 leaves.
     pub fn follow_features(&mut self, image: &MetadataImage) {
         self.config.transaction_version = image.feature_level(TRANSACTION_VERSION);
+        self.config.producer_id_floor = image.producer_id_floor();
     }
 
     /// Looks up a transactional id. Returns a shared copy of its name, and its state.

@@ -61,6 +61,7 @@ use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::message::event::{ShardEvent, ShareEvent, ShareStateCaller};
 use crate::message::handover::HandoverMessage;
 use crate::message::{BusMessage, CoordinatorCaller, JobCompletion, LinkMessage};
+use crate::mirroring::Mirroring;
 use crate::peers::PeerBrokers;
 use crate::replication::{ReplicationState, upkeep};
 use crate::requests::fetch::PendingFetches;
@@ -136,6 +137,7 @@ pub struct Components {
     pub balancer: ShardBalancer,
     pub handover: ShardHandover,
     pub peers: PeerBrokers,
+    pub mirroring: Mirroring,
     pub replication: ReplicationState,
     pub lifecycle: LogManager,
     pub retention: RetentionChecks,
@@ -539,6 +541,7 @@ impl Components {
             &mut self.coordinators,
         );
         self.peers.brokers_changed(cx);
+        self.mirroring.apply_delta(cx, delta);
         self.tier.upkeep.follow(cx, delta);
         self.shares.metadata_changed();
         self.fetches.logs_changed(cx);
@@ -565,6 +568,9 @@ impl Components {
             JobCompletion::Checked(key, wrapped, Err(why)) => {
                 let failure = ForwardFailure::Invalid(why.to_string());
                 self.forwarding_ended(cx, key, &wrapped, Err(failure));
+            }
+            JobCompletion::MirrorSecurity { name, path, security } => {
+                self.mirroring.security_read(cx.reactor.now(), &name, &path, security)
             }
             JobCompletion::HeapTrimmed => {}
             JobCompletion::BalancePlanned(decision, planner) => self.planned(decision, planner),
@@ -656,6 +662,7 @@ impl Components {
                     self.fetches.logs_changed(cx);
                     self.coordinators.schedule_load(log_key);
                     self.partition_calls.settlements.elected(cx, log_key);
+                    self.mirroring.elected(cx, log_key);
                 }
                 ShardEvent::Resigned(log_key) => {
                     self.coordinators.unload(cx, log_key);
@@ -799,6 +806,7 @@ impl Components {
             ReadPurpose::Push { link, stream, log_key, .. } => {
                 self.replication.pushing.read_done(cx, link, stream, log_key, slices);
             }
+            ReadPurpose::LastBatch { log_key, .. } => self.mirroring.read_done(cx, log_key, slices),
             ReadPurpose::Load { incarnation, from, .. } => {
                 self.coordinators.load_read_done(cx, incarnation, from, slices);
             }
@@ -825,7 +833,7 @@ impl Components {
             ReadPurpose::Fetch { entry_ref: FetchEntry { request, .. }, .. } => {
                 self.fetches.contains(request)
             }
-            ReadPurpose::Push { .. } => true,
+            ReadPurpose::Push { .. } | ReadPurpose::LastBatch { .. } => true,
             ReadPurpose::Offsets { request, .. } => self.offsets.contains(request),
             ReadPurpose::Load { incarnation, .. } => self.coordinators.is_running(incarnation),
         }

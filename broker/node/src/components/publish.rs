@@ -96,6 +96,11 @@ impl MetadataPublisher {
             self.change_log.write(delta, cx.metadata.config_sources());
             record_elections(delta, cx.reactor.wall_time().millis(), &cx.shared.status);
             cx.shared.status.lock().image = Some(Arc::clone(&delta.new));
+            if let Some(agents) = cx.shared.mirrors.agents.get()
+                && !delta.changed_configs().is_empty()
+            {
+                agents.unpark();
+            }
         }
         self.is_applying = true;
     }

@@ -217,9 +217,11 @@ impl LocalReplica {
             || self.partition.requested_truncation().is_some()
     }
 
-    /// Whether this follower copies records that its leader has acknowledged without it.
+    /// Whether this replica copies records for which no producer waits: those that its leader has
+    /// acknowledged without it, or the backlog of a mirror's source.
     pub fn is_far_behind(&self) -> bool {
-        self.partition.is_catching_up() && self.partition.follower_lag() > 0
+        let partition = &self.partition;
+        partition.is_catching_up() && partition.follower_lag() > 0 || partition.is_behind_source()
     }
 
     /// Asserts the replica's invariants, and that the table has missed none of its changes.

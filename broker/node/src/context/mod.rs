@@ -111,7 +111,7 @@ impl ContextState {
                 holds: Arc::new(RetentionHolds::before_check()),
                 stopping: false,
                 audit: Default::default(),
-                audit_log: Arc::clone(&shared.status.audit_log),
+                status: Arc::clone(&shared.status),
             },
             logs: OpenLogs::new(shared.dirs.open.len()),
             disk: DiskState::new(&shared.dirs.open),

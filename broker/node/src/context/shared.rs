@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::thread::Thread;
 
 use ringlog_cluster::membership::handle::ClusterHandle;
 use ringlog_config::Config;
@@ -20,6 +21,7 @@ use ringlog_metrics::offline::OfflinePartitions;
 use ringlog_metrics::outcomes::RequestFailures;
 use ringlog_metrics::status::{HealthFindings, ProcessStatus, SharedStatus};
 use ringlog_net::connections::ConnectionQuotas;
+use ringlog_net::resolver::ListenerSecurity;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::catch_up::CatchUpWindows;
 use ringlog_storage::producer::ProducerHistory;
@@ -65,6 +67,8 @@ pub struct ProcessState {
     pub answering: AtomicUsize,
     /// The state of tiered storage.
     pub tier: SharedTier,
+    /// What the shards share for mirrors.
+    pub mirrors: SharedMirrors,
     /// The producer ids that the logs knew at the start, although the metadata had not given them
     /// out. There are such ids after the metadata was restored from a backup.
     pub taken_producer_ids: BTreeSet<i64>,
@@ -114,6 +118,31 @@ pub struct ResourcePressure {
     pub short_shards: AtomicUsize,
     /// How many of them could not read or append at all.
     pub starved_shards: AtomicUsize,
+}
+
+/// What the shards share for mirrors.
+pub struct SharedMirrors {
+    /// Reads the TLS and the login in a Kafka client's properties file. It blocks.
+    pub(crate) read_security: fn(&str) -> Result<ListenerSecurity, String>,
+    /// The thread that runs the mirrors' agents. It sleeps while the cluster has no mirror.
+    pub agents: OnceLock<Thread>,
+    throttles: Mutex<BTreeMap<String, Weak<ReplicationThrottle>>>,
+}
+
+impl SharedMirrors {
+    /// `read_security` reads the TLS and the login in a Kafka client's properties file.
+    pub fn new(read_security: fn(&str) -> Result<ListenerSecurity, String>) -> SharedMirrors {
+        SharedMirrors { read_security, agents: OnceLock::new(), throttles: Mutex::default() }
+    }
+
+    /// The token bucket that enforces the rate of the mirror `name` on this broker.
+    pub(crate) fn throttle(&self, name: &str) -> Arc<ReplicationThrottle> {
+        let mut throttles = self.throttles.lock().unwrap_or_else(PoisonError::into_inner);
+        throttles.retain(|_, throttle| throttle.strong_count() > 0);
+        let throttle = throttles.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        throttles.insert(name.into(), Arc::downgrade(&throttle));
+        throttle
+    }
 }
 
 /// What the shards share for tiered storage.

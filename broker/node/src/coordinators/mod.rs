@@ -477,13 +477,14 @@ impl Coordinators {
         let coordinator = self.by_log.get_mut(&log_key);
         let serving = coordinator.filter(|coordinator| coordinator.is_serving());
         let Some(coordinator) = serving else { return };
+        let id_floor = cx.metadata.image.producer_id_floor();
         let producer_ids = &mut self.producer_ids;
         let context = StepContext {
             clock: clock(cx),
             end_offset: cx.logs.get(log_key).map_or(0, |it| it.partition.log.end_offset()),
             topics,
             new_uuid: &mut random_uuid,
-            next_producer_id: &mut || producer_ids.take(),
+            next_producer_id: &mut || producer_ids.take(id_floor),
         };
         let is_of_transactions = coordinator.machine.kind() == CoordinatorKind::Transactions;
         self.memory.set_limit(cx.account.limit(MemoryCategory::Coordinators));

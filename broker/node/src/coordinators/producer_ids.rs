@@ -30,8 +30,14 @@ pub struct ProducerIdPool {
 }
 
 impl ProducerIdPool {
-    /// The next id, if one is left.
-    pub fn take(&mut self) -> Option<i64> {
+    /// The next id, if one is left. Ids below `floor` are dropped, because the source of a new
+    /// mirror may have used them.
+    pub fn take(&mut self, floor: i64) -> Option<i64> {
+        for block in [&mut self.block, &mut self.next_block] {
+            if block.start < floor {
+                *block = 0..0;
+            }
+        }
         if self.block.is_empty() {
             self.block = std::mem::take(&mut self.next_block);
         }
@@ -48,7 +54,7 @@ impl ProducerIdPool {
 
     /// Answers a client with an id, at once or when the next block has come.
     pub fn serve(&mut self, cx: &mut Context<'_>, client: Waiting) {
-        match self.take() {
+        match self.take(cx.metadata.image.producer_id_floor()) {
             Some(id) => cx.build_and_respond(client, Ok(id)),
             None => self.waiting.push((cx.reactor.steady_ms(), client)),
         }

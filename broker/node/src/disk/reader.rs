@@ -304,6 +304,7 @@ impl DiskReader {
     pub fn skip_to(&mut self, cx: &mut Context<'_>, mut read: ColdRead, next: i64) {
         if let ReadPurpose::Fetch { from, .. }
         | ReadPurpose::Push { from, .. }
+        | ReadPurpose::LastBatch { from, .. }
         | ReadPurpose::Load { from, .. } = &mut read.purpose
         {
             *from = next;

@@ -60,6 +60,8 @@ pub enum ReadPurpose {
         upto: i64,
         bytes_max: usize,
     },
+    /// The last batch of a mirror's partition, which its leader compares with the source's.
+    LastBatch { log_key: LogKey, from: i64, upto: i64 },
     /// A search by time.
     Offsets { request: OffsetLookupKey, at: usize, target: i64, from: i64, upto: i64 },
 }
@@ -72,6 +74,8 @@ impl ReadPurpose {
             ReadPurpose::Fetch { from, upto, bytes_max, .. }
             | ReadPurpose::Push { from, upto, bytes_max, .. }
             | ReadPurpose::Load { from, upto, bytes_max, .. } => Some((from, upto, bytes_max)),
+            // A read returns at least one batch.
+            ReadPurpose::LastBatch { from, upto, .. } => Some((from, upto, 1)),
             ReadPurpose::Offsets { .. } => None,
         }
     }

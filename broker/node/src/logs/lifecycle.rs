@@ -387,7 +387,7 @@ impl LogManager {
         cx.emit(ShardEvent::Resigned(log_key));
     }
 
-    /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
+    /// Takes a log out of service to truncate it, and saves its lowered checkpoints.
     fn truncate(&mut self, cx: &mut Context<'_>, log_key: LogKey, truncation: Truncation) {
         let Some(mut replica) = take_out(cx, log_key, ErrorCode::NotLeaderOrFollower) else {
             return;
@@ -395,7 +395,7 @@ impl LogManager {
         let offset = truncation.offset();
         let dir = replica.dir;
         let (topic_partition, mut end) = replica.report_offsets();
-        let log = replica.partition.log;
+        let log = &replica.partition.log;
         let partition = log.dir().display();
         let log_end = log.end_offset();
         match offset < end.high_watermark && log.size_bytes() > 0 {
@@ -403,6 +403,12 @@ impl LogManager {
                 cx.counters.tier.resumes += 1;
                 let what = "replacing the log with one that continues after the bucket's records";
                 tracing::info!(%partition, log_end, ?truncation, "{what}")
+            }
+            _ if replica.partition.is_leader() && log.size_bytes() == 0 => {}
+            _ if replica.partition.is_leader() => {
+                let what =
+                    "dropping a mirror's records, to go on after those that its source lacks";
+                tracing::warn!(%partition, log_end, ?truncation, "{what}")
             }
             true => {
                 let why = "the leader lacks them (an unclean election) or has deleted them";
@@ -413,7 +419,7 @@ impl LogManager {
             }
             false => {}
         }
-        self.closed[dir].truncate(topic_partition, log, truncation, &mut end);
+        self.closed[dir].truncate(topic_partition, replica.partition, truncation, &mut end);
         cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(vec![(topic_partition, end)]));
         cx.post(
             ShardId::FIRST,

@@ -29,6 +29,7 @@ use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::placement::balance::{BalanceDecision, BalancePlanner};
 use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_metrics::ShardQuery;
+use ringlog_net::resolver::ListenerSecurity;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::datadir::several::LogMoveNames;
 use ringlog_partition::fetch_session::FetchSession;
@@ -363,6 +364,8 @@ pub enum JobCompletion {
     BalancePlanned(BalanceDecision, BalancePlanner),
     /// The file with the partitions' shards was written, or not.
     PlacementSaved(io::Result<()>),
+    /// The file at `path` was read, which has the TLS and the login of the mirror `name`.
+    MirrorSecurity { name: String, path: String, security: Result<ListenerSecurity, String> },
     /// The allocator has returned its free pages to the system.
     HeapTrimmed,
     /// A file operation of a log has ended. If it created a segment, the result is the open file.

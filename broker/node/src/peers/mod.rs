@@ -216,9 +216,9 @@ impl PeerBrokers {
         self.links().any(|link| link.owns(conn))
     }
 
-    /// Counts the connections for the shard's reserve of file descriptors. Call it once a second.
-    pub fn count_connections(&self, cx: &mut Context<'_>) {
-        cx.disk.handles.peer_connections = self.links().filter(|link| !link.is_down()).count();
+    /// How many connections lead to other brokers.
+    pub fn connection_count(&self) -> usize {
+        self.links().filter(|link| !link.is_down()).count()
     }
 
     fn follower_on(&mut self, conn: ConnId) -> Option<&mut FollowerSession> {

@@ -351,7 +351,7 @@ impl FollowedPartitions {
 }
 
 /// Charges `bytes` to the disk of a log, or says why that disk takes no records.
-fn charge_disk(cx: &mut Context<'_>, log_key: LogKey, bytes: u64) -> Result<(), &'static str> {
+pub fn charge_disk(cx: &mut Context<'_>, log_key: LogKey, bytes: u64) -> Result<(), &'static str> {
     let replica = cx.logs.get(log_key).expect("the replica is open");
     let log_dir = &cx.shared.dirs.open[replica.dir];
     if log_dir.is_down() {

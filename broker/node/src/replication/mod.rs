@@ -24,6 +24,8 @@ mod receiving;
 pub mod repair;
 pub mod upkeep;
 
+pub use followed::charge_disk;
+
 /// The parts of replication that do not belong to one connection to a leader.
 #[derive(Default)]
 pub struct ReplicationState {

@@ -21,7 +21,7 @@ use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::gather::{ByShard, FanOutRequests};
-use ringlog_partition::replica::{Partition, PartitionProgress, ReplicaRole};
+use ringlog_partition::replica::{Partition, PartitionProgress, READ_ONLY, ReplicaRole};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::epochs::EpochEnd;
@@ -475,6 +475,13 @@ impl PartitionCalls {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
         };
+        if cx.logs.live(log_key).is_some_and(|it| it.partition.ignores_marker(marker.producer_id)) {
+            if source == MarkerSource::Operator {
+                return Err(READ_ONLY);
+            }
+            self.marker_written(cx, coordinators, call_key, entry, ErrorCode::None);
+            return Ok(());
+        }
         let log = leader_log(cx, log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let known = log.producers.get(marker.producer_id);
         if source == MarkerSource::OwnCoordinator

@@ -84,10 +84,12 @@ pub fn append_marker(
     Ok(())
 }
 
-/// The partition `log_key`, if this shard leads it.
+/// The partition `log_key`, if this shard leads it. A mirror's partition does not count, because
+/// its transactions belong to the coordinators of its source.
 fn led<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Partition<LogMemory>> {
     let replica = cx.logs.live(log_key)?;
-    replica.partition.is_leader().then_some(&replica.partition)
+    let partition = &replica.partition;
+    (partition.is_leader() && !partition.rules.is_read_only).then_some(partition)
 }
 
 /// What the rules need to know of the partition `log_key`, if this shard leads it.

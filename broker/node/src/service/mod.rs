@@ -162,6 +162,8 @@ impl Service for NodeShard {
         self.run(reactor, |cx, clients, components| {
             if components.peers.owns(conn) {
                 components.peers.received(cx, conn, bytes);
+            } else if components.mirroring.owns(conn) {
+                components.mirroring.received(cx, conn, bytes);
             } else if components.replication.repairs.owns(conn) {
                 components.replication.repairs.received(cx, bytes);
             } else {
@@ -195,6 +197,9 @@ impl Service for NodeShard {
         self.run(reactor, |cx, clients, components| {
             if components.peers.owns(conn) {
                 return components.peers.closed(cx, conn, why);
+            }
+            if components.mirroring.owns(conn) {
+                return components.mirroring.closed(cx, conn, why);
             }
             if components.replication.repairs.owns(conn) {
                 return components.replication.repairs.closed(cx.reactor.now(), why);

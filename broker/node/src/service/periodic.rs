@@ -72,7 +72,8 @@ const WORK: &[PeriodicWork] = &[
     each_tick(|cx, shard| shard.components.disk.pulse.tick(cx)),
     each_tick(|cx, shard| shard.components.disk.usage.tick(cx)),
     each_tick(|cx, shard| shard.components.tier.upkeep.poll(cx)),
-    each_tick(|cx, shard| shard.components.peers.count_connections(cx)),
+    each_tick(|cx, shard| shard.components.mirroring.tick(cx)),
+    each_tick(count_outgoing_connections),
     each_tick(|cx, shard| shard.components.disk.writer.tick(cx)),
     each_tick(|cx, shard| shard.components.disk.journals.tick(cx)),
     each_tick(|cx, shard| shard.components.producers.tick(cx)),
@@ -153,6 +154,8 @@ const WORK: &[PeriodicWork] = &[
     each_turn(|cx, _| downloads::start(cx)).due(|cx, _| downloads::deadline(cx)),
     each_turn(|cx, shard| shard.components.peers.poll(cx))
         .due(|cx, shard| shard.components.peers.deadline(cx.reactor.now())),
+    each_turn(|cx, shard| shard.components.mirroring.poll(cx))
+        .due(|cx, shard| shard.components.mirroring.deadline(cx.reactor.now())),
     each_turn(|cx, shard| shard.components.producers.evict_producers(cx)),
     each_turn(|cx, shard| {
         for space in &mut shard.components.disk.spaces {
@@ -175,6 +178,12 @@ const WORK: &[PeriodicWork] = &[
 fn retry_share_state_calls(cx: &mut Context<'_>, shard: &mut ShardState) {
     let Components { coordinator_calls, coordinators, .. } = &mut shard.components;
     coordinator_calls.share_state.timer(cx, |caller| coordinators.has_abandoned(caller));
+}
+
+/// Keeps file descriptors in reserve for the connections that this shard makes.
+fn count_outgoing_connections(cx: &mut Context<'_>, shard: &mut ShardState) {
+    let Components { peers, mirroring, .. } = &shard.components;
+    cx.disk.handles.peer_connections = peers.connection_count() + mirroring.connection_count();
 }
 
 fn measure_work(cx: &mut Context<'_>, shard: &mut ShardState) {

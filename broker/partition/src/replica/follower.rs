@@ -305,7 +305,7 @@ impl<M: ChunkAllocator> Partition<M> {
     pub fn requested_truncation(&self) -> Option<Truncation> {
         match &self.state {
             RoleState::Follower(follower) => follower.truncation.clone(),
-            RoleState::Leader(_) => None,
+            RoleState::Leader(leader) => leader.restart_at.map(Truncation::RestartAt),
         }
     }
 }

@@ -15,6 +15,7 @@
 
 use ringlog_ids::WallTime;
 use ringlog_metadata::cluster::directories::DIRECTORY_LOST;
+use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{BrokerImage, PartitionImage};
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::{AppendError, ChunkAllocator, Log, ReadPlan};
@@ -179,6 +180,10 @@ pub struct LeaderState {
     pushed_offset: i64,
     /// While a failed log is reopened: the batches that were pushed, but perhaps not written.
     unwritten: Vec<u8>,
+    /// Where the log of a mirror's partition has to restart, because its source begins there.
+    pub(super) restart_at: Option<i64>,
+    /// Whether a mirror's partition copies a backlog of its source.
+    pub(super) is_behind_source: bool,
 }
 
 impl LeaderState {
@@ -195,6 +200,8 @@ impl LeaderState {
             attempts: 0,
             was_awaiting: false,
             pushed_offset: 0,
+            restart_at: None,
+            is_behind_source: false,
             unwritten: Vec::new(),
         }
     }
@@ -260,12 +267,18 @@ impl LeaderState {
     }
 
     /// The leader's part of [`Partition::check_invariants`].
-    pub(super) fn check_invariants<M: ChunkAllocator>(&self, leader_epoch: i32, log: &Log<M>) {
+    pub(super) fn check_invariants<M: ChunkAllocator>(
+        &self,
+        leader_epoch: i32,
+        rules: &TopicRules,
+        log: &Log<M>,
+    ) {
         let end = log.end_offset();
         assert_eq!(self.epoch, leader_epoch, "a leader's state lasts for one epoch");
         assert!(self.start_offset <= end, "a leader keeps what it had at its election");
         assert!(self.pushed_offset <= end, "a leader keeps what it has pushed");
-        if self.start_offset.max(log.log_start_offset()) < end {
+        // A mirror's batches keep the epochs of their source.
+        if self.start_offset.max(log.log_start_offset()) < end && !rules.is_read_only {
             let epoch = log.epochs().epoch_for_offset(end - 1);
             assert_eq!(epoch, Some(self.epoch), "a leader's records have its epoch");
         }
@@ -539,6 +552,7 @@ impl<M: ChunkAllocator> Partition<M> {
     /// batches that were pushed but not written.
     pub fn into_parts(self) -> (Log<M>, Option<LeaderState>) {
         let RoleState::Leader(mut leader) = self.state else { return (self.log, None) };
+        leader.restart_at = None;
         let mut from = self.log.written_offset();
         // Unwritten batches are always in memory. One read ends with its segment.
         while from < leader.pushed_offset

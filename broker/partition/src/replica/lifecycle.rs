@@ -219,10 +219,12 @@ impl<M: ChunkAllocator> ClosedLogs<M> {
     pub fn truncate(
         &mut self,
         topic_partition: TopicPartition,
-        log: Log<M>,
+        partition: Partition<M>,
         truncation: Truncation,
         checkpoints: &mut PartitionEnd,
     ) {
+        // The only leader that truncates is that of a mirror's partition. It stays in its epoch.
+        let (log, leader) = partition.into_parts();
         // The promise is checked if the truncation fails and the log is reopened. The leader relies
         // on everything that was durable here, which is more than this replica's high watermark.
         let offset = truncation.offset();
@@ -231,7 +233,8 @@ impl<M: ChunkAllocator> ClosedLogs<M> {
         let promised_offset = if keeps_committed { offset.min(log.durable_offset()) } else { 0 };
         let closed = ClosedLog::new(LogOpenState::Opening, checkpoints.lower_to(offset));
         let prepared = Some(LogOpenAttempt::Truncate(Box::new((log, truncation))));
-        self.logs.insert(topic_partition, ClosedLog { promised_offset, prepared, ..closed });
+        self.logs
+            .insert(topic_partition, ClosedLog { promised_offset, prepared, leader, ..closed });
     }
 
     /// Queues an attempt whose checkpoints are saved. If they could not be saved, a log that was to

@@ -93,6 +93,12 @@ impl FollowerSession {
         }
     }
 
+    /// Drops a partition without telling the leader, so the caller has to [reset](Self::reset) the
+    /// session before its next request. Returns whether the session had the partition.
+    pub fn forget(&mut self, topic_partition: TopicPartition) -> bool {
+        self.positions.remove(&topic_partition).is_some()
+    }
+
     /// Records a successful response. `session_id` is 0 if the leader has created no session.
     pub fn answered(&mut self, session_id: i32) {
         self.id = session_id;

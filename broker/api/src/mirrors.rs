@@ -1,0 +1,73 @@
+//! AlterMirror and DescribeMirrors, which are [Ringlog's own](ringlog_wire::mirror).
+//!
+//! A broker forwards AlterMirror, and the controller decides on it. A broker answers
+//! DescribeMirrors from its metadata and from the reports of its own shards, so a client asks all
+//! brokers.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::MetadataError;
+use ringlog_metadata::access::Principal;
+use ringlog_metadata::mirror::{self, BrokerReport, MirrorChange};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::mirror::{AlterMirrorRequest, DescribeMirrorsRequest, DescribeMirrorsResponse};
+
+use crate::controller::{ControllerCall, Handled, status};
+use crate::outcome::OwnRequest;
+use crate::{HandlerOutcome, MetadataCache, Request, forward};
+
+/// Forwards an AlterMirror request.
+pub fn alter(
+    metadata: &MetadataCache,
+    request: &Request<'_>,
+    body: AlterMirrorRequest,
+) -> HandlerOutcome {
+    // Any other controller would close the connection over which all requests are forwarded.
+    if let Some(obstacle) = metadata.image.mirror_obstacle() {
+        let refusal = status(Err(MetadataError::new(ErrorCode::InvalidRequest, obstacle)));
+        return HandlerOutcome::Respond(request.response_target().respond(&refusal));
+    }
+    let mut outcome = forward::handle(request);
+    if let HandlerOutcome::Forward(wrapped, _) = &mut outcome
+        && *request.principal == Principal::OWN_NODE
+    {
+        wrapped.own =
+            Some(OwnRequest::AlterMirror { body, correlation_id: request.correlation_id });
+    }
+    outcome
+}
+
+/// Decides on an AlterMirror request.
+pub(crate) fn alter_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
+    let wall_ms = call.wall_time.millis();
+    let mut new_uuid = call.new_uuid;
+    call.administer(request, |controller, now_ms, body: &AlterMirrorRequest, out| {
+        let Some(change) = MirrorChange::decode(&body.change) else {
+            let text = "The controller does not know this change. Upgrade it.";
+            return status(Err(MetadataError::new(ErrorCode::InvalidRequest, text)));
+        };
+        status(controller.alter_mirror(now_ms, wall_ms, &body.name, &change, &mut new_uuid, out))
+    })
+}
+
+/// Answers a DescribeMirrors request.
+pub fn describe(
+    metadata: &MetadataCache,
+    request: &Request<'_>,
+    body: DescribeMirrorsRequest,
+) -> HandlerOutcome {
+    let own = metadata.status.lock().mirrors.clone();
+    let mut reports = BTreeMap::new();
+    for (name, definition) in metadata.image.mirrors() {
+        if body.name.as_ref().is_some_and(|wanted| *wanted != name) {
+            continue;
+        }
+        let mut report = BrokerReport::of_metadata(&metadata.image, &name, definition);
+        report.partitions.extend(own.all_partitions().filter(|it| it.mirror == name).cloned());
+        report.agent = own.agents.get(&name).map(|agent| (**agent).clone());
+        reports.insert(name, report);
+    }
+    let reports = mirror::encode(&reports).into_bytes();
+    let response = DescribeMirrorsResponse { reports, ..Default::default() };
+    HandlerOutcome::Respond(request.response_target().respond(&response))
+}

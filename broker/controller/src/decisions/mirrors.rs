@@ -1,0 +1,526 @@
+//! Decides on the changes of [mirrors](ringlog_metadata::mirror), and builds their records.
+//!
+//! Invariants:
+//! - A topic only moves forward through the [`TopicPhase`]s once it is sealing. So a late or
+//!   repeated request never lets a promoted topic copy again.
+//! - A mirror changes only topics that it has created, and only while their source has the same
+//!   cluster id and topic id.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use ringlog_metadata::config_value::is_true;
+use ringlog_metadata::image::{NO_LEADER, RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_metadata::mirror::{
+    self, CompleteAt, EPOCH_GAP, FOLLOWED_SETTINGS, Mirror, MirrorChange, MirrorOptions,
+    MirrorTopic, PRODUCER_ID_RANGE, TOPIC_SETTING, TopicOfSource, TopicPhase, TopicProgress,
+};
+use ringlog_metadata::{MetadataError, TopicImage, names, topic_config};
+use ringlog_wire::api::create_partitions::CreatePartitionsTopic;
+use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig};
+use ringlog_wire::records::{
+    ConfigRecord, MetadataRecord, PartitionChangeRecord, ProducerIdsRecord, RemoveTopicRecord,
+};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::create::too_large;
+use super::machine::{Batches, Controller};
+
+/// The most mirrors of a cluster. Each has a thread, and connections on every shard.
+const MIRRORS_MAX: usize = 64;
+/// The most partitions of one mirror, for each broker of this cluster.
+const PARTITIONS_PER_BROKER_MAX: usize = 10_000;
+/// The most bytes of a mirror's encoded definition, which has to fit into a Config record.
+const DEFINITION_BYTES_MAX: usize = 16 << 10;
+/// The most bytes of a mirror's name, or of an id in its source.
+const WORD_BYTES_MAX: usize = 64;
+/// A new mirror skips up to this many ranges of producer ids. The number is random, so that two
+/// Ringlog clusters that mirror each other use different ranges.
+const RANGES_SKIPPED_MAX: i64 = 1024;
+
+/// The settings of a topic whose source does not tell its own. They delete nothing.
+const CAUTIOUS_SETTINGS: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+
+type Settings = BTreeMap<String, String>;
+type Decision = Result<Vec<MetadataRecord>, MetadataError>;
+
+fn refuse<T>(code: ErrorCode, text: impl Display) -> Result<T, MetadataError> {
+    Err(MetadataError::new(code, text))
+}
+
+/// A mirror and its topics, as a decision finds them.
+struct ExistingMirror<'a> {
+    name: &'a str,
+    mirror: Mirror,
+    topics: BTreeMap<String, MirrorTopic>,
+}
+
+impl Controller {
+    /// Changes the mirror `name`. `wall_ms` is the time in milliseconds since 1970, and `ids`
+    /// supplies random ids.
+    ///
+    /// # Errors
+    /// Nothing was changed. The message says why, in words for the operator.
+    pub fn alter_mirror(
+        &mut self,
+        now_ms: i64,
+        wall_ms: i64,
+        name: &str,
+        change: &MirrorChange,
+        ids: &mut dyn FnMut() -> Uuid,
+        out: &mut Batches,
+    ) -> Result<(), MetadataError> {
+        if let Some(obstacle) = self.image().mirror_obstacle() {
+            return refuse(ErrorCode::InvalidRequest, obstacle);
+        }
+        let mut records = match change {
+            MirrorChange::Create(options) => self.create_mirror(name, options, ids())?,
+            _ => self.change_mirror(wall_ms, self.existing_mirror(name)?, change, ids)?,
+        };
+        records.retain(|record| self.has_effect(record));
+        if records.is_empty() {
+            return Ok(());
+        }
+        // These two may be too large for one batch. Their last record completes them, so they
+        // can be repeated if a crash cuts them off.
+        if matches!(change, MirrorChange::Finish(_) | MirrorChange::Delete { .. }) {
+            self.append_split(now_ms, records, out);
+            return Ok(());
+        }
+        self.append_atomic(now_ms, records, out).map_err(|_| too_large())
+    }
+
+    fn has_effect(&self, record: &MetadataRecord) -> bool {
+        let MetadataRecord::Config(config) = record else { return true };
+        let present = self.image().configs_of(config.resource_type, &config.resource_name);
+        present.and_then(|settings| settings.get(&config.name)) != config.value.as_ref()
+    }
+
+    fn existing_mirror<'a>(&self, name: &'a str) -> Result<ExistingMirror<'a>, MetadataError> {
+        let Some(mirror) = self.image().mirrors().remove(name) else {
+            let text = "The mirror does not exist. `ringlog mirror list` shows all mirrors.";
+            return refuse(ErrorCode::ResourceNotFound, text);
+        };
+        Ok(ExistingMirror { name, mirror, topics: self.image().topics_of_mirror(name) })
+    }
+
+    fn create_mirror(&self, name: &str, options: &MirrorOptions, random: Uuid) -> Decision {
+        if names::check_topic_name(name).is_err() || name.len() > WORD_BYTES_MAX {
+            let text =
+                "A mirror's name has up to 64 letters, digits, dots, hyphens or underscores.";
+            return refuse(ErrorCode::InvalidRequest, text);
+        }
+        let blank = Mirror { groups: ".*".into(), ..Mirror::default() };
+        let mirror = with_options(blank, options)?;
+        let mirrors = self.image().mirrors();
+        match mirrors.get(name) {
+            // The request was repeated, because its first response was lost.
+            Some(present) if with_options(present.clone(), options)? == *present => Ok(Vec::new()),
+            Some(_) => {
+                let text = "The mirror exists. `ringlog mirror alter` changes its options.";
+                refuse(ErrorCode::DuplicateResource, text)
+            }
+            None if mirrors.len() >= MIRRORS_MAX => refuse(
+                ErrorCode::PolicyViolation,
+                format!("The cluster has {MIRRORS_MAX} mirrors."),
+            ),
+            None => Ok(vec![self.skip_producer_ids(random)?, mirror_record(name, Some(&mirror))]),
+        }
+    }
+
+    /// Moves the cluster's producer ids away from those of any source.
+    fn skip_producer_ids(&self, random: Uuid) -> Result<MetadataRecord, MetadataError> {
+        let bits = random.as_bytes().last_chunk().expect("an id has 16 bytes");
+        let random = i64::from_be_bytes(*bits) & i64::MAX;
+        let ranges = 1 + random / PRODUCER_ID_RANGE % RANGES_SKIPPED_MAX;
+        // The upper half of the range is left, so the ids never grow into the next range.
+        let distance = ranges * PRODUCER_ID_RANGE + random % (PRODUCER_ID_RANGE / 2);
+        let next = self.image().producer_id_floor().checked_add(distance);
+        let Some(next_producer_id) = next else {
+            return refuse(ErrorCode::PolicyViolation, "The cluster has used up its producer ids.");
+        };
+        Ok(ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into())
+    }
+
+    fn change_mirror(
+        &self,
+        wall_ms: i64,
+        mut existing: ExistingMirror<'_>,
+        change: &MirrorChange,
+        ids: &mut dyn FnMut() -> Uuid,
+    ) -> Decision {
+        match change {
+            MirrorChange::Create(_) => unreachable!("a creation needs no existing mirror"),
+            MirrorChange::Alter(options) => {
+                existing.mirror = with_options(existing.mirror, options)?;
+            }
+            MirrorChange::Pause => existing.mirror.is_paused = true,
+            MirrorChange::Resume => existing.resume(),
+            MirrorChange::SkipLost(topics) => {
+                for topic in existing.chosen(topics)?.filter(|topic| topic.phase.copies()) {
+                    topic.skips_lost = true;
+                }
+            }
+            MirrorChange::Promote(_) if existing.mirror.is_paused => {
+                let text = "The mirror is paused. Resume it, or fail over without the source.";
+                return refuse(ErrorCode::InvalidRequest, text);
+            }
+            MirrorChange::Promote(topics) => existing.advance(topics, TopicPhase::Draining)?,
+            MirrorChange::Failover(topics) => existing.advance(topics, TopicPhase::Sealing)?,
+            MirrorChange::Delete { with_topics } => {
+                return self.delete_mirror(&existing, *with_topics);
+            }
+            MirrorChange::Follow { cluster_id, topic } => {
+                return self.follow(wall_ms, existing, cluster_id, topic, ids);
+            }
+            MirrorChange::Progress(progress) => self.save_progress(&mut existing, progress)?,
+            MirrorChange::Seal(topics) => {
+                for (id, source_end) in topics {
+                    let (_, state) = self.topic_in(&mut existing, id, TopicPhase::Draining)?;
+                    state.phase = TopicPhase::Sealing;
+                    state.promoted_at = Some(*source_end);
+                }
+            }
+            MirrorChange::Finish(id) => {
+                let (topic, state) = self.topic_in(&mut existing, id, TopicPhase::Sealing)?;
+                state.phase = TopicPhase::Promoted;
+                return Ok(promotion_records(topic, state));
+            }
+        }
+        Ok(existing.records())
+    }
+
+    /// The mirror's topic with this id.
+    fn topic_with_id<'a>(
+        &self,
+        existing: &'a mut ExistingMirror<'_>,
+        id: &str,
+    ) -> Result<(&TopicImage, &'a mut MirrorTopic), MetadataError> {
+        let topic = id.parse().ok().and_then(|id| self.image().topic(id));
+        let found =
+            topic.and_then(|topic| Some((&**topic, existing.topics.get_mut(&*topic.name)?)));
+        found.ok_or(MetadataError::new(ErrorCode::UnknownTopicId, "The topic was deleted."))
+    }
+
+    /// Like [`Controller::topic_with_id`], for a step that is only right in this `phase`.
+    fn topic_in<'a>(
+        &self,
+        existing: &'a mut ExistingMirror<'_>,
+        id: &str,
+        phase: TopicPhase,
+    ) -> Result<(&TopicImage, &'a mut MirrorTopic), MetadataError> {
+        let (topic, state) = self.topic_with_id(existing, id)?;
+        if state.phase != phase {
+            let text = format!("The state of topic {} has changed meanwhile.", topic.name);
+            return refuse(ErrorCode::InvalidUpdateVersion, text);
+        }
+        Ok((topic, state))
+    }
+
+    fn save_progress(
+        &self,
+        existing: &mut ExistingMirror<'_>,
+        progress: &TopicProgress,
+    ) -> Result<(), MetadataError> {
+        let (topic, state) = self.topic_with_id(existing, &progress.id)?;
+        state.begun = state.begun.max(progress.begun);
+        state.skips_lost &= !progress.has_skipped;
+        if let Some(time_ms) = progress.complete_at_ms.filter(|at| *at > state.complete_at.time_ms)
+        {
+            let own = self.image().configs_of(RESOURCE_TOPIC, &topic.name);
+            state.complete_at = self.complete_at(time_ms, own.map(|own| &**own));
+        }
+        Ok(())
+    }
+
+    fn complete_at(&self, time_ms: i64, settings: Option<&Settings>) -> CompleteAt {
+        let setting = topic_config::find("delete.retention.ms").expect("Kafka has this setting");
+        let value = self.config_sources().effective(settings, setting).value;
+        CompleteAt { time_ms, delete_retention_ms: value.trim().parse().unwrap_or(0) }
+    }
+
+    fn delete_mirror(&self, existing: &ExistingMirror<'_>, with_topics: bool) -> Decision {
+        let mut records = Vec::new();
+        for (name, state) in &existing.topics {
+            if state.phase == TopicPhase::Promoted {
+                records.push(setting_record(name, TOPIC_SETTING, None));
+            } else if !with_topics {
+                let text = format!(
+                    "Topic {name} is not promoted. Keep it with `ringlog mirror failover`, or \
+                     delete it too with --delete-topics."
+                );
+                return refuse(ErrorCode::InvalidRequest, text);
+            } else if !self.settings.delete_topic_enable {
+                return refuse(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
+            } else if let Some(topic) = self.image().topic_named(name) {
+                records.push(RemoveTopicRecord { topic_id: topic.id }.into());
+            }
+        }
+        records.push(mirror_record(existing.name, None));
+        Ok(records)
+    }
+
+    /// Creates a mirror topic, or gives it the source's new partitions and settings.
+    fn follow(
+        &self,
+        wall_ms: i64,
+        mut existing: ExistingMirror<'_>,
+        cluster_id: &str,
+        source: &TopicOfSource,
+        ids: &mut dyn FnMut() -> Uuid,
+    ) -> Decision {
+        let known = existing.mirror.source_cluster_id.get_or_insert_with(|| cluster_id.into());
+        if known != cluster_id || *cluster_id == *self.image().cluster_id {
+            return refuse(ErrorCode::InconsistentClusterId, "It belongs to another cluster.");
+        }
+        let id_bytes = source.id.as_ref().map_or(0, String::len);
+        if cluster_id.len().max(id_bytes) > WORD_BYTES_MAX || names::is_internal(&source.name) {
+            return refuse(ErrorCode::InvalidRequest, "It has an invalid id, or is internal.");
+        }
+        self.check_size(&existing, source)?;
+        let mut records = vec![mirror_record(existing.name, Some(&existing.mirror))];
+        match existing.topics.get(&source.name) {
+            None => self.add_mirror_topic(wall_ms, &existing, source, ids, &mut records)?,
+            Some(state) => self.update_mirror_topic(state, source, &mut records)?,
+        }
+        for record in &mut records {
+            if let MetadataRecord::Partition(partition) = record {
+                let epoch = source.epochs[partition.partition_id as usize].max(0);
+                // Half of all epochs are left for the elections here.
+                partition.leader_epoch = epoch.min(i32::MAX / 2) + EPOCH_GAP;
+            }
+        }
+        Ok(records)
+    }
+
+    /// Keeps a source from filling this cluster with more partitions than its brokers can open.
+    fn check_size(
+        &self,
+        existing: &ExistingMirror<'_>,
+        source: &TopicOfSource,
+    ) -> Result<(), MetadataError> {
+        self.check_partition_count(source.epochs.len() as i64)?;
+        let others = existing.topics.keys().filter(|name| **name != source.name);
+        let others = others.filter_map(|name| self.image().topic_named(name));
+        let total = source.epochs.len() + others.map(|topic| topic.partitions.len()).sum::<usize>();
+        if total > PARTITIONS_PER_BROKER_MAX * self.image().brokers.len() {
+            let text = format!(
+                "A mirror has up to {PARTITIONS_PER_BROKER_MAX} partitions for each broker."
+            );
+            return refuse(ErrorCode::PolicyViolation, text);
+        }
+        Ok(())
+    }
+
+    fn add_mirror_topic(
+        &self,
+        wall_ms: i64,
+        existing: &ExistingMirror<'_>,
+        source: &TopicOfSource,
+        ids: &mut dyn FnMut() -> Uuid,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<(), MetadataError> {
+        // A topic that appears while the whole mirror drains is promoted with the others.
+        let is_draining = existing.topics.values().any(|it| it.phase == TopicPhase::Draining);
+        let phase = match (existing.mirror.is_ending, is_draining) {
+            (false, _) => TopicPhase::Copying,
+            (true, true) => TopicPhase::Draining,
+            (true, false) => return refuse(ErrorCode::InvalidRequest, "The mirror has ended."),
+        };
+        let settings = self.followed_settings(source.settings.as_ref());
+        let configs = settings.iter().map(|(name, value)| CreatableTopicConfig {
+            name: name.clone(),
+            value: Some(value.clone()),
+        });
+        let request = CreatableTopic {
+            name: source.name.clone(),
+            num_partitions: source.epochs.len() as i32,
+            replication_factor: existing.mirror.replication_factor.unwrap_or(-1),
+            assignments: Vec::new(),
+            configs: configs.collect(),
+        };
+        let mut topic = self.plan(&request, 0, ids)?;
+        let state = MirrorTopic {
+            mirror: existing.name.into(),
+            source_id: source.id.clone(),
+            phase,
+            begun: 0,
+            skips_lost: false,
+            complete_at: self.complete_at(wall_ms, Some(&settings)),
+            promoted_at: None,
+        };
+        topic.configs.insert(TOPIC_SETTING.into(), mirror::encode(&state));
+        self.records_of(&source.name, topic, records);
+        Ok(())
+    }
+
+    fn update_mirror_topic(
+        &self,
+        state: &MirrorTopic,
+        source: &TopicOfSource,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<(), MetadataError> {
+        let is_other_topic = state.source_id.is_some() && state.source_id != source.id;
+        if is_other_topic || !state.phase.copies() {
+            return refuse(ErrorCode::InconsistentTopicId, "It no longer follows this source.");
+        }
+        if let Some(settings) = &source.settings {
+            let settings = self.followed_settings(Some(settings));
+            let borrowed = settings.iter().map(|(name, value)| (&**name, &**value)).collect();
+            topic_config::check(self.config_sources(), &borrowed)
+                .map_err(|error| MetadataError::new(ErrorCode::InvalidConfig, error))?;
+            for name in FOLLOWED_SETTINGS {
+                records.push(setting_record(&source.name, name, settings.get(name).cloned()));
+            }
+        }
+        let present = self.image().topic_named(&source.name).map_or(0, |it| it.partitions.len());
+        if source.epochs.len() > present {
+            let count = source.epochs.len() as i32;
+            let request =
+                CreatePartitionsTopic { name: source.name.clone(), count, assignments: None };
+            self.grow(&request, self.image().partition_count(), records)?;
+        }
+        Ok(())
+    }
+
+    /// The settings of a mirror topic. A value that is invalid here is left out.
+    fn followed_settings(&self, of_source: Option<&Settings>) -> Settings {
+        let cautious = CAUTIOUS_SETTINGS.map(|(name, value)| (name.into(), value.into()));
+        let mut settings = Settings::from(cautious);
+        for (name, value) in of_source.into_iter().flatten() {
+            if mirror::is_followed(name, value) {
+                settings.insert(name.clone(), value.clone());
+            }
+        }
+        settings
+    }
+
+    /// Keeps a client's change of settings away from what mirrors own. `next` gets the state of the
+    /// mirrors back, which AlterConfigs would drop because no client knows it.
+    ///
+    /// # Errors
+    /// INVALID_CONFIG if the client has `named` such a state, or has changed a mirror topic in a
+    /// way that the mirror would undo or cannot serve.
+    pub(super) fn protect_mirrors<'a>(
+        &self,
+        topic: Option<&str>,
+        mut named: impl Iterator<Item = &'a String>,
+        existing: &Settings,
+        next: &mut Settings,
+    ) -> Result<(), MetadataError> {
+        if let Some(name) = named.find(|name| mirror::is_state(name)) {
+            let text = format!("{name} can only be changed with `ringlog mirror`.");
+            return refuse(ErrorCode::InvalidConfig, text);
+        }
+        let state = existing.iter().filter(|(name, _)| mirror::is_state(name));
+        next.extend(state.map(|(name, value)| (name.clone(), value.clone())));
+        if !topic.is_some_and(|topic| self.image().is_read_only(topic)) {
+            return Ok(());
+        }
+        let is_changed = |name: &&str| existing.get(*name) != next.get(*name);
+        if let Some(name) = FOLLOWED_SETTINGS.into_iter().find(is_changed) {
+            let text = format!("{name} of a mirror topic follows the source. Change it there.");
+            return refuse(ErrorCode::InvalidConfig, text);
+        }
+        if next.get("remote.storage.enable").is_some_and(|value| is_true(value)) {
+            return refuse(ErrorCode::InvalidConfig, "Promote a mirror topic before you tier it.");
+        }
+        Ok(())
+    }
+}
+
+impl ExistingMirror<'_> {
+    /// The named topics, or all if there are no names.
+    fn chosen<'a>(
+        &'a mut self,
+        names: &'a [String],
+    ) -> Result<impl Iterator<Item = &'a mut MirrorTopic>, MetadataError> {
+        if let Some(unknown) = names.iter().find(|name| !self.topics.contains_key(*name)) {
+            let text = format!("The mirror has no topic {unknown:.249}.");
+            return refuse(ErrorCode::UnknownTopicOrPartition, text);
+        }
+        let topics = self.topics.iter_mut();
+        let chosen = topics.filter(|(name, _)| names.is_empty() || names.contains(name));
+        Ok(chosen.map(|(_, topic)| topic))
+    }
+
+    /// Brings the named topics, or all, at least to this `phase`.
+    fn advance(&mut self, names: &[String], phase: TopicPhase) -> Result<(), MetadataError> {
+        for topic in self.chosen(names)? {
+            topic.phase = topic.phase.max(phase);
+        }
+        self.mirror.is_ending |= names.is_empty();
+        Ok(())
+    }
+
+    fn resume(&mut self) {
+        self.mirror.is_paused = false;
+        for topic in self.topics.values_mut().filter(|topic| topic.phase == TopicPhase::Draining) {
+            topic.phase = TopicPhase::Copying;
+            self.mirror.is_ending = false;
+        }
+    }
+
+    /// The records that store the mirror and its topics.
+    fn records(&self) -> Vec<MetadataRecord> {
+        let topics = self.topics.iter().map(|(name, state)| topic_record(name, state));
+        topics.chain([mirror_record(self.name, Some(&self.mirror))]).collect()
+    }
+}
+
+fn with_options(mut mirror: Mirror, options: &MirrorOptions) -> Result<Mirror, MetadataError> {
+    let MirrorOptions { source, source_config, topics, groups, replication_factor, rate } =
+        options.clone();
+    mirror.source = source.unwrap_or(mirror.source);
+    mirror.source_config = source_config.or(mirror.source_config).filter(|path| !path.is_empty());
+    mirror.topics = topics.unwrap_or(mirror.topics);
+    mirror.groups = groups.unwrap_or(mirror.groups);
+    mirror.replication_factor = replication_factor.or(mirror.replication_factor);
+    mirror.rate = rate.or(mirror.rate).filter(|rate| *rate > 0);
+    if mirror.source_addresses().is_none() {
+        return refuse(ErrorCode::InvalidRequest, "Give the source as HOST:PORT,HOST:PORT.");
+    }
+    if mirror::encode(&mirror).len() > DEFINITION_BYTES_MAX {
+        return refuse(ErrorCode::InvalidRequest, "The mirror's options have more than 16 KiB.");
+    }
+    Ok(mirror)
+}
+
+/// Makes a sealed topic writable. Each leader gets a new epoch first, so that no epoch has both the
+/// source's batches and those of this cluster's clients.
+fn promotion_records(topic: &TopicImage, state: &MirrorTopic) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for (index, partition) in topic.partitions.iter().filter(|(_, it)| it.leader != NO_LEADER) {
+        records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
+            topic_id: topic.id,
+            partition_id: *index,
+            leader: partition.leader,
+            ..Default::default()
+        }));
+    }
+    records.push(topic_record(&topic.name, state));
+    records
+}
+
+fn mirror_record(name: &str, mirror: Option<&Mirror>) -> MetadataRecord {
+    MetadataRecord::Config(ConfigRecord {
+        resource_type: RESOURCE_BROKER,
+        resource_name: String::new(),
+        name: mirror::setting_of(name),
+        value: mirror.map(mirror::encode),
+    })
+}
+
+fn topic_record(topic: &str, state: &MirrorTopic) -> MetadataRecord {
+    setting_record(topic, TOPIC_SETTING, Some(mirror::encode(state)))
+}
+
+fn setting_record(topic: &str, name: &str, value: Option<String>) -> MetadataRecord {
+    MetadataRecord::Config(ConfigRecord {
+        resource_type: RESOURCE_TOPIC,
+        resource_name: topic.into(),
+        name: name.into(),
+        value,
+    })
+}

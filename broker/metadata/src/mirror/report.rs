@@ -1,0 +1,106 @@
+//! What a broker tells about its mirrors. DescribeMirrors carries it as JSON.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{FOLLOWED_SETTINGS, Mirror, MirrorTopic};
+use crate::MetadataImage;
+use crate::image::RESOURCE_TOPIC;
+
+/// What the leader of a mirror's partition knows. It is up to a second old.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionReport {
+    /// The mirror's name.
+    pub mirror: String,
+    /// The topic's name.
+    pub topic: String,
+    /// The id of this cluster's topic, as Kafka prints it.
+    pub topic_id: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The epoch of the leader that reports.
+    pub leader_epoch: i32,
+    /// The copy's log start offset.
+    pub start: i64,
+    /// The copy's high watermark.
+    pub end: i64,
+    /// The source's high watermark, if this leader has heard it.
+    pub source_end: Option<i64>,
+    /// The copy has all that the source had at this time, in milliseconds since 1970. It is `None`
+    /// until this leader has caught up once.
+    pub complete_at_ms: Option<i64>,
+    /// The milliseconds since `complete_at_ms`, or since the last such time that the metadata has.
+    pub lag_ms: i64,
+    /// Whether the source is known to continue the copy, and all in-sync replicas have its start.
+    pub is_attached: bool,
+    /// How many of the source's transactions are open in the copy.
+    pub open_transactions: usize,
+    /// Whether the copy has ended, has no open transaction, and is on all in-sync replicas.
+    pub is_sealed: bool,
+    /// Why nothing is copied, and what to do. It is left out while it is likely to pass.
+    pub problem: Option<String>,
+}
+
+impl PartitionReport {
+    /// How many offsets the copy lacks, as far as that is known.
+    pub fn lag(&self) -> Option<i64> {
+        Some(self.source_end?.saturating_sub(self.end).max(0))
+    }
+}
+
+/// What a mirror's agent has found in its last round.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AgentReport {
+    /// Why the round has failed, so that topics, settings and offsets do not follow.
+    pub problem: Option<String>,
+    /// What is not copied, and why.
+    pub warnings: Vec<String>,
+    /// How many groups have offsets that follow the source.
+    pub groups: usize,
+    /// What a planned promotion still waits for.
+    pub waits_for: Vec<String>,
+}
+
+/// A mirror topic in the metadata.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicEntry {
+    /// The id of this cluster's topic, as Kafka prints it.
+    pub id: String,
+    /// The leader epoch of each partition.
+    pub epochs: Vec<i32>,
+    /// The topic's values of the [`FOLLOWED_SETTINGS`].
+    pub settings: BTreeMap<String, String>,
+    /// The topic's state.
+    pub state: MirrorTopic,
+}
+
+/// What one broker knows about one mirror.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerReport {
+    /// The mirror's definition.
+    pub mirror: Mirror,
+    /// Its topics, by name.
+    pub topics: BTreeMap<String, TopicEntry>,
+    /// The partitions that the broker leads.
+    pub partitions: Vec<PartitionReport>,
+    /// Present if the broker runs the mirror's agent.
+    pub agent: Option<AgentReport>,
+}
+
+impl BrokerReport {
+    /// What the metadata says about the mirror `name`.
+    pub fn of_metadata(image: &MetadataImage, name: &str, mirror: Mirror) -> BrokerReport {
+        let mut topics = BTreeMap::new();
+        for (topic_name, state) in image.topics_of_mirror(name) {
+            let Some(topic) = image.topic_named(&topic_name) else { continue };
+            let own = image.configs_of(RESOURCE_TOPIC, &topic_name);
+            let mut settings = own.map(|own| (**own).clone()).unwrap_or_default();
+            settings.retain(|setting, _| FOLLOWED_SETTINGS.contains(&setting.as_str()));
+            let epochs = topic.partitions.values().map(|it| it.leader_epoch).collect();
+            let entry = TopicEntry { id: topic.id.to_string(), epochs, settings, state };
+            topics.insert(topic_name, entry);
+        }
+        BrokerReport { mirror, topics, partitions: Vec::new(), agent: None }
+    }
+}

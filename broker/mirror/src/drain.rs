@@ -1,0 +1,110 @@
+//! Decides when a planned promotion has everything. Nothing here does I/O.
+//!
+//! A client cannot fence the source. So the promotion waits until the source has stood still for a
+//! while, and the copy has all of its records and offsets.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::mirror::{MirrorChange, TopicPhase};
+
+use crate::status::{MirrorStatus, TopicStatus};
+
+/// For how many milliseconds the source has to stand still. A consumer that still runs commits in
+/// this time, because `auto.commit.interval.ms` is 5,000 by default.
+pub const STILL_MS: i64 = 6000;
+
+/// What a round has seen of the source's draining topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourcePosition {
+    /// The high watermarks of each topic, which were read after the groups' offsets.
+    pub ends: BTreeMap<String, Vec<i64>>,
+    /// A hash of the groups' offsets in these topics.
+    pub offsets_digest: u64,
+}
+
+/// The verdict of one round.
+#[derive(Debug, PartialEq, Eq)]
+pub enum DrainVerdict {
+    /// Nothing is missing. This change seals all draining topics together, as an application that
+    /// reads one and writes another needs it.
+    Complete(MirrorChange),
+    /// The promotion waits for these reasons.
+    Waiting(Vec<String>),
+}
+
+/// Watches the source while topics are draining.
+#[derive(Debug, Default)]
+pub struct DrainWatch {
+    /// The source's last position, and since when it has had it on the steady clock.
+    last: Option<(SourcePosition, i64)>,
+}
+
+impl DrainWatch {
+    /// Judges a round. `waits_for` has the reasons that its other steps have found.
+    pub fn judge(
+        &mut self,
+        now_ms: i64,
+        status: &MirrorStatus,
+        source: SourcePosition,
+        mut waits_for: Vec<String>,
+    ) -> DrainVerdict {
+        let mut sealed = Vec::new();
+        for (name, topic) in status.topics_in(TopicPhase::Draining) {
+            let ends = source.ends.get(name).map_or(&[][..], Vec::as_slice);
+            waits_for.extend(missing(topic, ends).map(|what| format!("topic {name} {what}")));
+            sealed.push((topic.entry.id.clone(), sum(ends)));
+        }
+        let since_ms = match self.last.take() {
+            Some((last, since_ms)) if last == source => since_ms,
+            Some((last, _)) => {
+                waits_for.extend(movement(&last, &source));
+                now_ms
+            }
+            None => now_ms,
+        };
+        self.last = Some((source, since_ms));
+        if waits_for.is_empty() && now_ms - since_ms < STILL_MS {
+            waits_for.push(format!("the source has to stand still for {} s", STILL_MS / 1000));
+        }
+        if waits_for.is_empty() {
+            DrainVerdict::Complete(MirrorChange::Seal(sealed))
+        } else {
+            DrainVerdict::Waiting(waits_for)
+        }
+    }
+}
+
+/// The sum of a topic's end offsets, which grows with every record.
+pub fn sum(ends: &[i64]) -> i64 {
+    ends.iter().fold(0, |sum, end| sum.saturating_add(*end))
+}
+
+/// What the copy of a topic lacks, given the `ends` of its source.
+fn missing(topic: &TopicStatus, ends: &[i64]) -> Option<&'static str> {
+    if ends.len() != topic.partitions.len() {
+        Some("has another number of partitions than its source")
+    } else if topic.reports().any(|report| report.problem.is_some()) {
+        Some("has stopped")
+    } else if !topic.all_report(|report| report.is_attached) {
+        Some("has a partition that is not connected to its source")
+    } else if !topic.all_report(|report| report.end == ends[report.partition as usize]) {
+        Some("lacks records")
+    } else if !topic.all_report(|report| report.open_transactions == 0) {
+        Some("has an open transaction, which the source has to end")
+    } else {
+        None
+    }
+}
+
+fn movement(last: &SourcePosition, now: &SourcePosition) -> Vec<String> {
+    let mut reasons = Vec::new();
+    for (name, ends) in &now.ends {
+        if last.ends.get(name).is_some_and(|last| last != ends) {
+            reasons.push(format!("producers still write to topic {name} in the source"));
+        }
+    }
+    if last.offsets_digest != now.offsets_digest {
+        reasons.push("consumers still commit offsets in the source".into());
+    }
+    reasons
+}

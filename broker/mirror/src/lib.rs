@@ -1,0 +1,33 @@
+//! The part of a mirror that is a blocking Kafka client. The records are copied elsewhere, by the
+//! leaders of the partitions. `broker/docs/reference/mirroring.md` has the whole design.
+//!
+//! One broker of the cluster runs an *agent* for each mirror. It works in rounds:
+//!
+//! | step | rules | requests |
+//! |--|--|--|
+//! | Ask all brokers how far the copies are. | [`status`] | [`cluster`] |
+//! | Save that progress, and finish the promotion of sealed topics. | [`plan`] | |
+//! | Create the source's new topics and partitions, and copy their settings. | [`plan`] | [`source`] |
+//! | Copy the groups' offsets. | `offsets` | `groups` |
+//! | Seal the draining topics once nothing is missing. | [`drain`] | |
+//!
+//! `agent` runs these steps, and [`Agents`] owns the threads.
+//!
+//! Invariants:
+//! - An agent keeps nothing that the next agent would need. Each step can be repeated, and two
+//!   agents at once do no harm.
+//! - No request to the source changes anything there.
+#![forbid(unsafe_code)]
+
+mod agent;
+pub mod cluster;
+pub mod drain;
+mod groups;
+mod node;
+mod offsets;
+pub mod plan;
+pub mod source;
+pub mod status;
+mod threads;
+
+pub use threads::Agents;

@@ -1,0 +1,360 @@
+//! The partitions of one mirror that this shard leads. This file runs each [`PartitionCopier`] on
+//! its log.
+//!
+//! A partition is *routed* while it has a fetcher. Every problem takes the route away, and only a
+//! later Metadata response gives a new one. So the source's topic id is checked after each error.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use ringlog_ids::WallTime;
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::mirror::{MirrorTopic, PartitionReport};
+use ringlog_partition::mirror::{CopyTarget, CopyTime, MirrorProblem, PartitionCopier, Question};
+use ringlog_partition::replica::{Partition, read_error};
+use ringlog_partition::slab::LogKey;
+use ringlog_shard::buf::Slice;
+use ringlog_storage::{ReadError, ReadPlan};
+use ringlog_wire::api::fetch::PartitionDataView;
+use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use crate::context::log_state::{LogMoveStep, LogState};
+use crate::context::{Context, work};
+use crate::files::read::{ColdRead, ReadPurpose, within_a_read};
+use crate::memory::pool::{LogMemory, PoolMemory};
+use crate::message::event::ShardEvent;
+use crate::replication::charge_disk;
+
+/// The pause after a problem that is likely to pass, and after one that the operator knows of.
+const SHORT_PAUSE: Duration = Duration::from_millis(200);
+const LONG_PAUSE: Duration = Duration::from_secs(3);
+
+/// Identifies a fetcher: the id of the source's broker, and a number.
+pub type FetcherId = (i32, usize);
+
+/// Where a partition's records come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Route {
+    pub fetcher: FetcherId,
+    /// The leader epoch in the source, or -1 if the source names none.
+    pub leader_epoch: i32,
+}
+
+/// A topic of which this shard leads partitions.
+pub struct CopiedTopic {
+    pub name: String,
+    pub state: MirrorTopic,
+    /// The id of the source's topic, or zero if the source has no topic ids.
+    pub source_id: Uuid,
+}
+
+pub struct CopiedPartition {
+    log_key: LogKey,
+    leader_epoch: i32,
+    copier: PartitionCopier,
+    pub route: Option<Route>,
+    /// A Metadata request that is sent before this time gives the partition no route.
+    pub retry_at: Instant,
+    /// Whether the disk is being asked for the log's last batch.
+    is_reading: bool,
+    /// The problem that was last written to the broker's log.
+    logged: Option<std::mem::Discriminant<MirrorProblem>>,
+}
+
+#[derive(Default)]
+pub struct CopiedPartitions {
+    /// By the ids of this cluster's topics.
+    pub topics: BTreeMap<Uuid, CopiedTopic>,
+    pub partitions: BTreeMap<TopicPartition, CopiedPartition>,
+    /// The earliest time at which a partition without a route may get one.
+    pub retry_at: Option<Instant>,
+    /// The partitions that have lost their route since their fetchers were last told.
+    pub unrouted: Vec<(FetcherId, TopicPartition)>,
+}
+
+fn copy_time(cx: &Context<'_>) -> CopyTime {
+    CopyTime { steady_ms: cx.reactor.steady_ms(), wall: cx.reactor.wall_time() }
+}
+
+impl CopiedPartition {
+    /// The partition, unless the leadership for which this was made has ended.
+    fn leader<'a>(&self, cx: &'a Context<'_>) -> Option<&'a Partition<LogMemory>> {
+        let partition = &cx.logs.live(self.log_key)?.partition;
+        let is_same = partition.is_leader() && partition.leader_epoch == self.leader_epoch;
+        (is_same && partition.rules.is_read_only).then_some(partition)
+    }
+
+    /// Whether the log may be changed. One that changes its shard must first store what it has.
+    fn may_change(&self, cx: &Context<'_>) -> bool {
+        let changing_shard = LogState::Moving(LogMoveStep::ChangingShard);
+        self.leader(cx).is_some()
+            && cx.logs.get(self.log_key).is_some_and(|replica| replica.state != changing_shard)
+            && !cx.metadata.stopping
+    }
+
+    /// Runs `step` on the log if that may be changed, and marks the log for the next commit.
+    fn change<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic: &MirrorTopic,
+        step: impl FnOnce(
+            &mut PartitionCopier,
+            &mut CopyTarget<'_, LogMemory>,
+            &mut PoolMemory<'_>,
+        ) -> R,
+    ) -> Option<R> {
+        if !self.may_change(cx) {
+            return None;
+        }
+        let now = copy_time(cx);
+        cx.logs.touch(self.log_key);
+        let partition = &mut cx.logs.get_mut(self.log_key)?.partition;
+        let target = &mut CopyTarget { partition, topic, now };
+        Some(step(&mut self.copier, target, &mut PoolMemory(cx.reactor.pool())))
+    }
+}
+
+impl CopiedPartitions {
+    /// Adds the leader `log_key`, or replaces the state of its earlier leadership.
+    pub fn add(&mut self, cx: &Context<'_>, log_key: LogKey, state: MirrorTopic) {
+        let replica = cx.logs.get(log_key).expect("it was just elected");
+        let partition = &replica.partition;
+        let source_id =
+            state.source_id.as_ref().and_then(|id| id.parse().ok()).unwrap_or(Uuid::ZERO);
+        let topic = CopiedTopic { name: partition.topic.name.to_string(), state, source_id };
+        self.topics.insert(replica.topic_partition.topic, topic);
+        self.unroute(replica.topic_partition, cx.reactor.now());
+        let copied = CopiedPartition {
+            log_key,
+            leader_epoch: partition.leader_epoch,
+            copier: PartitionCopier::new(partition),
+            route: None,
+            retry_at: cx.reactor.now(),
+            is_reading: false,
+            logged: None,
+        };
+        self.partitions.insert(replica.topic_partition, copied);
+    }
+
+    /// Takes a partition away from its fetcher, until `retry_at` at least.
+    pub fn unroute(&mut self, topic_partition: TopicPartition, retry_at: Instant) {
+        self.retry_at = Some(self.retry_at.map_or(retry_at, |at| at.min(retry_at)));
+        let Some(copied) = self.partitions.get_mut(&topic_partition) else { return };
+        copied.retry_at = retry_at;
+        if let Some(route) = copied.route.take() {
+            self.unrouted.push((route.fetcher, topic_partition));
+        }
+    }
+
+    /// Notes a problem, and has the partition tried again later.
+    pub fn fail(
+        &mut self,
+        cx: &Context<'_>,
+        topic_partition: TopicPartition,
+        problem: MirrorProblem,
+    ) {
+        let Some(copied) = self.partitions.get_mut(&topic_partition) else { return };
+        let steady_ms = cx.reactor.steady_ms();
+        if let Some(partition) = copied.leader(cx) {
+            copied.copier.failed(partition, steady_ms, problem);
+        }
+        let is_known = copied.copier.problem(steady_ms).is_some();
+        let pause = if is_known { LONG_PAUSE } else { SHORT_PAUSE };
+        self.unroute(topic_partition, cx.reactor.now() + pause);
+    }
+
+    /// What to ask the source about a partition. This never returns [`Question::OwnBatch`], but
+    /// reads that batch.
+    pub fn question(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) -> Question {
+        let Some(copied) = self.partitions.get_mut(&topic_partition) else { return Question::Wait };
+        if !copied.may_change(cx) || copied.is_reading {
+            return Question::Wait;
+        }
+        let log_key = copied.log_key;
+        let partition = copied.leader(cx).expect("it may be changed");
+        let from = match copied.copier.question(partition, cx.reactor.steady_ms()) {
+            Question::OwnBatch(offset) => offset,
+            question => return question,
+        };
+        match partition.log.read(from, from + 1, 1, true) {
+            Ok(ReadPlan::Memory { slices, .. }) => {
+                copied.copier.own_batch(partition, first_header(&slices))
+            }
+            // Retention has deleted the batch meanwhile.
+            Ok(ReadPlan::Empty) | Err(ReadError::OutOfRange { .. }) => {
+                copied.copier.own_batch(partition, None)
+            }
+            Ok(plan) => {
+                copied.is_reading = true;
+                let purpose = ReadPurpose::LastBatch { log_key, from, upto: from + 1 };
+                cx.emit(ShardEvent::Read(ColdRead { log_key, purpose, plan: within_a_read(plan) }));
+            }
+            Err(error) => self.fail(cx, topic_partition, unreadable(read_error(error))),
+        }
+        Question::Wait
+    }
+
+    /// Takes the last batch of the log `log_key` from the disk. No slices mean that there was no
+    /// memory for them, and the next question reads again.
+    pub fn read_done(
+        &mut self,
+        cx: &Context<'_>,
+        log_key: LogKey,
+        slices: &Result<Vec<Slice>, ErrorCode>,
+    ) {
+        let Some(replica) = cx.logs.get(log_key) else { return };
+        let copied = self.partitions.get_mut(&replica.topic_partition);
+        let Some(copied) = copied.filter(|copied| copied.log_key == log_key && copied.is_reading)
+        else {
+            return;
+        };
+        copied.is_reading = false;
+        match slices {
+            Ok(slices) if slices.is_empty() => {}
+            Ok(slices) => copied.copier.own_batch(&replica.partition, first_header(slices)),
+            Err(code) => self.fail(cx, replica.topic_partition, unreadable(*code)),
+        }
+    }
+
+    /// Applies the source's answer to a fetch at the offset and the time in `asked`. Returns where
+    /// the log ends if it has grown.
+    pub fn fetched(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        asked: (i64, WallTime),
+        answer: &PartitionDataView<'_>,
+    ) -> Option<i64> {
+        let copied = self.partitions.get_mut(&topic_partition)?;
+        let topic = &self.topics[&topic_partition.topic].state;
+        let log_key = copied.log_key;
+        let end_before = copied.leader(cx)?.log.end_offset();
+        let bytes = answer.records.len();
+        if bytes > 0 {
+            if let Err(why) = charge_disk(cx, log_key, bytes as u64) {
+                self.fail(cx, topic_partition, MirrorProblem::NotStored(why.into()));
+                return None;
+            }
+            cx.reclaim_for_records(bytes);
+            cx.logs.add_work(
+                log_key,
+                work::of_append(bytes, 0) + work::of_transfer(bytes as u64, false),
+            );
+        }
+        let result = copied.change(cx, topic, |copier, target, memory| {
+            copier.fetched(target, memory, asked, answer)
+        })?;
+        if let Err(problem) = result {
+            self.fail(cx, topic_partition, problem);
+        }
+        let replica = cx.logs.get_mut(log_key)?;
+        let end = replica.partition.log.end_offset();
+        if end == end_before {
+            return None;
+        }
+        replica.counts.appended((end - end_before).min(bytes as i64) as u64, bytes);
+        Some(end)
+    }
+
+    /// Applies the source's answer to [`Question::LogStart`].
+    pub fn found_start(
+        &mut self,
+        cx: &Context<'_>,
+        topic_partition: TopicPartition,
+        start: Result<i64, MirrorProblem>,
+    ) {
+        let Some(copied) = self.partitions.get_mut(&topic_partition) else { return };
+        let Some(partition) = copied.leader(cx) else { return };
+        if let Err(problem) = start.and_then(|start| copied.copier.found_start(partition, start)) {
+            self.fail(cx, topic_partition, problem);
+        }
+    }
+
+    /// Notes that a fetch which was sent at `asked_at` has had no further news of a partition.
+    pub fn confirm(
+        &mut self,
+        cx: &Context<'_>,
+        topic_partition: TopicPartition,
+        asked_at: WallTime,
+    ) {
+        if let Some(copied) = self.partitions.get_mut(&topic_partition)
+            && let Some(partition) = copied.leader(cx)
+        {
+            copied.copier.confirmed(partition, cx.reactor.steady_ms(), asked_at);
+        }
+    }
+
+    /// Whether a partition's records below `offset` are committed, or no longer this leader's.
+    pub fn has_committed(
+        &self,
+        cx: &Context<'_>,
+        topic_partition: TopicPartition,
+        offset: i64,
+    ) -> bool {
+        let partition = self.partitions.get(&topic_partition).and_then(|copied| copied.leader(cx));
+        partition.is_none_or(|partition| partition.high_watermark() >= offset)
+    }
+
+    /// Drops the partitions that this shard no longer copies, and reports on the others.
+    pub fn tick(&mut self, cx: &mut Context<'_>, reports: &mut Vec<PartitionReport>) {
+        self.drop_ended(cx);
+        for (topic_partition, copied) in &mut self.partitions {
+            let topic = &self.topics[&topic_partition.topic];
+            if copied.copier.needs_maintenance(&topic.state) {
+                cx.reclaim_for_records(0);
+                let aborted = copied.change(cx, &topic.state, |copier, target, memory| {
+                    copier.maintain(target, memory)
+                });
+                log_aborted(topic, topic_partition.index, &aborted.unwrap_or_default());
+            }
+            let partition = copied.leader(cx).expect("the others were dropped");
+            reports.push(copied.copier.report(partition, &topic.state, copy_time(cx)));
+
+            let problem = copied.copier.problem(cx.reactor.steady_ms());
+            let kind = problem.map(std::mem::discriminant);
+            if std::mem::replace(&mut copied.logged, kind) != kind && cx.log_limiter.allow() {
+                let mirror = &topic.state.mirror;
+                let partition = format!("{}-{}", topic.name, topic_partition.index);
+                match problem.map(ToString::to_string) {
+                    Some(why) => {
+                        tracing::error!(mirror, partition, why, "a mirror's partition has stopped")
+                    }
+                    None => tracing::info!(mirror, partition, "a mirror's partition goes on"),
+                }
+            }
+        }
+    }
+
+    /// Drops the partitions that this shard no longer leads, or that were promoted or deleted.
+    pub fn drop_ended(&mut self, cx: &Context<'_>) {
+        let ended = self.partitions.extract_if(.., |_, copied| copied.leader(cx).is_none());
+        for (topic_partition, copied) in ended {
+            self.unrouted.extend(copied.route.map(|route| (route.fetcher, topic_partition)));
+        }
+        let used = BTreeSet::from_iter(self.partitions.keys().map(|partition| partition.topic));
+        self.topics.retain(|id, _| used.contains(id));
+    }
+}
+
+fn first_header(slices: &[Slice]) -> Option<BatchHeader> {
+    let bytes = slices.iter().flat_map(|slice| slice.iter().copied());
+    BatchHeader::parse(&Vec::from_iter(bytes.take(HEADER_BYTES))).ok()
+}
+
+fn unreadable(code: ErrorCode) -> MirrorProblem {
+    MirrorProblem::NotStored(format!("the copy's last batch cannot be read ({})", code.name()))
+}
+
+/// Names the transactions that a failover has aborted. The source may have committed them.
+fn log_aborted(topic: &CopiedTopic, index: i32, aborted: &[(i64, i64)]) {
+    if !aborted.is_empty() {
+        tracing::warn!(
+            mirror = topic.state.mirror,
+            partition = format!("{}-{index}", topic.name),
+            producers_and_first_offsets = ?aborted,
+            "aborting the source's open transactions. If the source has committed one of them, \
+             other partitions may have their part of it"
+        );
+    }
+}

@@ -1,0 +1,440 @@
+//! One mirror's source, as one shard sees it. The shard asks the source's metadata for the leaders
+//! of its partitions, and gives each partition a [fetcher](super::fetcher) for its leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::cluster::throttle::ReplicationThrottle;
+use ringlog_metadata::image::RESOURCE_TOPIC;
+use ringlog_metadata::mirror::{Mirror, MirrorTopic, PartitionReport};
+use ringlog_metadata::{MetadataDelta, TopicPartition};
+use ringlog_net::resolver::ListenerSecurity;
+use ringlog_partition::mirror::MirrorProblem;
+use ringlog_partition::slab::LogKey;
+use ringlog_shard::buf::Slice;
+use ringlog_shard::{CloseReason, ConnId};
+use ringlog_wire::api::metadata::{MetadataResponse, MetadataResponseTopic};
+use ringlog_wire::{Address, ErrorCode};
+
+use super::connection::SourceConnection;
+use super::fetcher::{FetchLimits, SourceFetcher};
+use super::partitions::{CopiedPartitions, CopiedTopic, FetcherId, Route};
+use crate::context::Context;
+use crate::message::JobCompletion;
+
+/// How often the leaders and the topic ids are checked while nothing fails.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the file with the login is read again, so that a new password needs no restart.
+const SECURITY_INTERVAL: Duration = Duration::from_secs(10);
+/// A broker's shards together have about this many connections to each broker of the source. Each
+/// has one fetch in flight, so on a long link some carry records while the others ask.
+const FETCHERS_PER_BROKER: usize = 8;
+/// The most of them that one shard has.
+const FETCHERS_PER_SHARD_MAX: usize = 4;
+/// The most brokers of the source that stand in for its bootstrap addresses.
+const KNOWN_BROKERS_MAX: usize = 16;
+/// The longest name that DNS allows, in bytes.
+const HOST_BYTES_MAX: usize = 253;
+
+/// A partition's leader in the source.
+struct SourceLeader {
+    id: i32,
+    epoch: i32,
+    address: Address,
+}
+
+pub struct SourceCluster {
+    name: String,
+    mirror: Mirror,
+    /// The TLS and the login, or why the file with them cannot be used. It is `None` until the
+    /// file was read.
+    security: Option<Result<ListenerSecurity, String>>,
+    /// When to read that file again. It is `None` while a helper thread reads it.
+    read_security_at: Option<Instant>,
+    throttle: Arc<ReplicationThrottle>,
+    /// The connection for the metadata.
+    metadata: SourceConnection,
+    /// The brokers of the last Metadata response.
+    known_brokers: Vec<Address>,
+    /// Selects the address of the next connection for the metadata.
+    attempt: usize,
+    /// When the last Metadata request was sent, and for which of this cluster's topics.
+    asked: Option<(Instant, BTreeSet<ringlog_wire::Uuid>)>,
+    refresh_at: Instant,
+    copied: CopiedPartitions,
+    fetchers: BTreeMap<FetcherId, SourceFetcher>,
+    fetched_bytes: u64,
+}
+
+impl SourceCluster {
+    pub fn new(cx: &Context<'_>, name: &str, mirror: Mirror) -> SourceCluster {
+        SourceCluster {
+            name: name.into(),
+            security: mirror.source_config.is_none().then(|| Ok(ListenerSecurity::default())),
+            mirror,
+            read_security_at: Some(cx.reactor.now()),
+            throttle: cx.shared.mirrors.throttle(name),
+            metadata: SourceConnection::new(),
+            known_brokers: Vec::new(),
+            attempt: 0,
+            asked: None,
+            refresh_at: cx.reactor.now(),
+            copied: CopiedPartitions::default(),
+            fetchers: BTreeMap::new(),
+            fetched_bytes: 0,
+        }
+    }
+
+    /// Adds a partition that this shard now leads.
+    pub fn add(&mut self, cx: &Context<'_>, log_key: LogKey, state: MirrorTopic) {
+        self.copied.add(cx, log_key, state);
+        self.tell_fetchers();
+    }
+
+    /// Removes the partitions that have lost their routes from their fetchers.
+    fn tell_fetchers(&mut self) {
+        for (id, topic_partition) in self.copied.unrouted.drain(..) {
+            if let Some(fetcher) = self.fetchers.get_mut(&id) {
+                fetcher.remove(topic_partition);
+            }
+        }
+    }
+
+    /// Takes the mirror's definition, which is `None` if it was deleted, and the changed states of
+    /// its topics.
+    pub fn reconfigure(
+        &mut self,
+        cx: &mut Context<'_>,
+        mirror: Option<Mirror>,
+        delta: &MetadataDelta,
+    ) {
+        self.copied.drop_ended(cx);
+        let mut changed = BTreeSet::new();
+        for (id, topic) in &mut self.copied.topics {
+            if delta.changed_configs().contains(&(RESOURCE_TOPIC, topic.name.clone()))
+                && let Some(state) = delta.new.mirror_topic(&topic.name)
+            {
+                if state.phase.copies() != topic.state.phase.copies() {
+                    changed.insert(*id);
+                }
+                topic.state = state;
+            }
+        }
+        let new = mirror.unwrap_or(Mirror { is_paused: true, ..Mirror::default() });
+        let old = std::mem::replace(&mut self.mirror, new);
+        if old.source_config != self.mirror.source_config {
+            self.security =
+                self.mirror.source_config.is_none().then(|| Ok(ListenerSecurity::default()));
+            self.read_security_at = Some(cx.reactor.now());
+        }
+        let must_reconnect = old.source != self.mirror.source
+            || old.source_config != self.mirror.source_config
+            || old.is_paused != self.mirror.is_paused;
+        for topic_partition in Vec::from_iter(self.copied.partitions.keys().copied()) {
+            if must_reconnect || changed.contains(&topic_partition.topic) {
+                self.copied.unroute(topic_partition, cx.reactor.now());
+            }
+        }
+        self.tell_fetchers();
+        if must_reconnect {
+            self.known_brokers.clear();
+            self.disconnect_unused(cx, true);
+        }
+    }
+
+    /// Closes the connections of the fetchers without partitions, and perhaps that for the
+    /// metadata.
+    fn disconnect_unused(&mut self, cx: &mut Context<'_>, with_metadata: bool) {
+        if with_metadata {
+            self.metadata.disconnect(cx);
+        }
+        self.fetchers.retain(|_, fetcher| {
+            if fetcher.member_count() == 0 {
+                fetcher.connection.disconnect(cx);
+            }
+            // A link stays until the shard has reported the end of its connection.
+            fetcher.member_count() > 0 || !fetcher.connection.link.is_down()
+        });
+    }
+
+    /// Whether the source is needed.
+    fn is_active(&self) -> bool {
+        !self.mirror.is_paused
+            && self.copied.topics.values().any(|topic| topic.state.phase.copies())
+    }
+
+    /// Call this once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>, reports: &mut Vec<PartitionReport>) {
+        let first = reports.len();
+        self.copied.tick(cx, reports);
+        if self.mirror.is_paused {
+            // The operator may have paused the mirror because its source is down.
+            for report in &mut reports[first..] {
+                report.problem = None;
+            }
+        }
+        self.tell_fetchers();
+        self.disconnect_unused(cx, !self.is_active());
+    }
+
+    /// Whether the shard has no partition of this mirror any more, and no connection.
+    pub fn has_ended(&self) -> bool {
+        self.copied.partitions.is_empty() && self.connections().all(|it| it.link.is_down())
+    }
+
+    pub fn take_fetched_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.fetched_bytes)
+    }
+
+    pub fn fetcher_count(&self) -> usize {
+        self.fetchers.len()
+    }
+
+    fn connections(&self) -> impl Iterator<Item = &SourceConnection> {
+        self.fetchers.values().map(|fetcher| &fetcher.connection).chain([&self.metadata])
+    }
+
+    pub fn owns(&self, conn: ConnId) -> bool {
+        self.connections().any(|connection| connection.link.owns(conn))
+    }
+
+    pub fn buffer_bytes(&self) -> usize {
+        self.connections().map(|connection| connection.link.buffer_bytes()).sum()
+    }
+
+    /// Closes the connection that holds most memory.
+    pub fn drop_largest_response(&mut self, cx: &mut Context<'_>) {
+        let fetchers = self.fetchers.values_mut().map(|fetcher| &mut fetcher.connection);
+        let largest = fetchers.chain([&mut self.metadata]).max_by_key(|it| it.link.buffer_bytes());
+        let why = "its response is too large for this shard's memory: raise --memory";
+        largest.expect("there is a connection").link.abort(cx.reactor, Some(why.into()));
+    }
+
+    fn metadata_due(&self) -> Instant {
+        self.copied.retry_at.map_or(self.refresh_at, |retry_at| retry_at.min(self.refresh_at))
+    }
+
+    /// The times at which [`SourceCluster::poll`] has something to do.
+    pub fn deadlines(&self) -> impl Iterator<Item = Instant> {
+        let of_links = self.connections().map(|connection| connection.link.deadline());
+        let of_fetchers = self.fetchers.values().map(|fetcher| fetcher.recheck_at);
+        of_links.chain(of_fetchers).flatten().chain([self.metadata_due()])
+    }
+
+    /// Sends what is due. Each response may have `memory_bytes`.
+    pub fn poll(&mut self, cx: &mut Context<'_>, memory_bytes: usize) {
+        let limits = FetchLimits { memory_bytes, rate: self.mirror.rate, throttle: &self.throttle };
+        for fetcher in self.fetchers.values_mut() {
+            fetcher.poll(cx, &mut self.copied, &limits);
+        }
+        let is_due = self.metadata_due() <= cx.reactor.now() && !cx.metadata.stopping;
+        if let Err(problem) = self.poll_metadata(cx, is_due && self.is_active()) {
+            self.metadata_failed(cx, &problem);
+        }
+        self.tell_fetchers();
+    }
+
+    fn poll_metadata(&mut self, cx: &mut Context<'_>, is_due: bool) -> Result<(), MirrorProblem> {
+        if is_due {
+            self.read_security(cx);
+            let security = match &self.security {
+                None => return Ok(()),
+                Some(Err(why)) => return Err(MirrorProblem::UnusableLogin(why.clone())),
+                Some(Ok(security)) => security,
+            };
+            if self.metadata.link.is_down() {
+                let mut addresses = self.mirror.source_addresses().unwrap_or_default();
+                addresses.extend(self.known_brokers.iter().cloned());
+                if let Some(address) = addresses.get(self.attempt % addresses.len().max(1)) {
+                    self.metadata.aim(cx, address.clone(), security);
+                }
+            }
+        }
+        if self.metadata.poll(cx, is_due)? {
+            let topics = self.copied.topics.iter().filter(|(_, topic)| topic.state.phase.copies());
+            self.asked = Some((cx.reactor.now(), topics.clone().map(|(id, _)| *id).collect()));
+            self.metadata.ask_metadata(cx, topics.map(|(_, topic)| topic.name.as_str()));
+        }
+        Ok(())
+    }
+
+    /// Has a helper thread read the file with the login, if that is due.
+    fn read_security(&mut self, cx: &mut Context<'_>) {
+        if let Some(path) = self.mirror.source_config.clone()
+            && self.read_security_at.take_if(|at| *at <= cx.reactor.now()).is_some()
+        {
+            let name = self.name.clone();
+            let read = cx.shared.mirrors.read_security;
+            cx.spawn_unordered(move || {
+                let security = read(&path);
+                JobCompletion::MirrorSecurity { name, path, security }
+            });
+        }
+    }
+
+    pub fn security_read(
+        &mut self,
+        now: Instant,
+        path: &str,
+        security: Result<ListenerSecurity, String>,
+    ) {
+        if self.mirror.source_config.as_deref() == Some(path) {
+            self.security = Some(security);
+            self.read_security_at = Some(now + SECURITY_INTERVAL);
+        }
+    }
+
+    /// Tells the partitions that wait for a route why they get none. The others go on.
+    fn metadata_failed(&mut self, cx: &Context<'_>, problem: &MirrorProblem) {
+        self.attempt += 1;
+        self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
+        self.copied.retry_at = None;
+        let waiting = self.copied.partitions.iter().filter(|(topic_partition, copied)| {
+            copied.route.is_none()
+                && self.copied.topics[&topic_partition.topic].state.phase.copies()
+        });
+        for topic_partition in Vec::from_iter(waiting.map(|(topic_partition, _)| *topic_partition))
+        {
+            self.copied.fail(cx, topic_partition, problem.clone());
+        }
+    }
+
+    /// Takes bytes from the source.
+    pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
+        let cluster_id = self.mirror.source_cluster_id.as_deref();
+        if let Some(fetcher) = self.fetchers.values_mut().find(|it| it.connection.link.owns(conn)) {
+            let fetched = fetcher.received(cx, &mut self.copied, cluster_id, bytes);
+            self.fetched_bytes += fetched as u64;
+            if let Some(rate) = self.mirror.rate.filter(|_| fetched > 0) {
+                self.throttle.record(cx.reactor.steady_ms(), fetched, rate);
+            }
+        } else if let Some(frame) = self.metadata.link.received(cx.reactor, bytes) {
+            match self.metadata.metadata(cx, &frame, cluster_id) {
+                Ok(response) => self.route_all(cx, &response),
+                Err(problem) => self.metadata_failed(cx, &problem),
+            }
+        }
+        self.tell_fetchers();
+    }
+
+    /// Brings the routes in line with a Metadata response.
+    fn route_all(&mut self, cx: &mut Context<'_>, response: &MetadataResponse) {
+        let Some((asked_at, asked_for)) = self.asked.take() else { return };
+        self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
+        let mut brokers = BTreeMap::new();
+        for broker in response.brokers.iter().filter(|it| it.host.len() <= HOST_BYTES_MAX) {
+            let address = Address { host: broker.host.clone(), port: broker.port as u16 };
+            brokers.insert(broker.node_id, address);
+        }
+        self.known_brokers = brokers.values().take(KNOWN_BROKERS_MAX).cloned().collect();
+        let topics = BTreeMap::from_iter(response.topics.iter().map(|it| (it.name.as_deref(), it)));
+
+        self.copied.retry_at = None;
+        for topic_partition in Vec::from_iter(self.copied.partitions.keys().copied()) {
+            let topic = &self.copied.topics[&topic_partition.topic];
+            let copied = &self.copied.partitions[&topic_partition];
+            if !topic.state.phase.copies() || self.mirror.is_paused {
+                continue;
+            }
+            let is_too_early = copied.route.is_none() && copied.retry_at > asked_at;
+            if is_too_early || !asked_for.contains(&topic_partition.topic) {
+                self.copied.unroute(topic_partition, copied.retry_at);
+                continue;
+            }
+            let described = topics.get(&Some(topic.name.as_str())).copied();
+            match find_leader(topic, topic_partition.index, described, &brokers) {
+                Ok(leader) => self.route(cx, topic_partition, leader),
+                Err(problem) => self.copied.fail(cx, topic_partition, problem),
+            }
+        }
+    }
+
+    fn route(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        leader: SourceLeader,
+    ) {
+        let Some(Ok(security)) = &self.security else {
+            return self.copied.unroute(topic_partition, cx.reactor.now());
+        };
+        let copied = self.copied.partitions.get_mut(&topic_partition).expect("it was just listed");
+        let fetcher = match copied.route {
+            Some(route) if (route.fetcher.0, route.leader_epoch) == (leader.id, leader.epoch) => {
+                route.fetcher
+            }
+            // A broker with outdated metadata has answered.
+            Some(route) if route.leader_epoch > leader.epoch => return,
+            // The new leader has to show that it continues the copy.
+            Some(_) => {
+                let problem = MirrorProblem::Refused(ErrorCode::NotLeaderOrFollower);
+                return self.copied.fail(cx, topic_partition, problem);
+            }
+            None => {
+                let count = (FETCHERS_PER_BROKER / cx.shared.config.shards)
+                    .clamp(1, FETCHERS_PER_SHARD_MAX);
+                let load =
+                    |id: &FetcherId| self.fetchers.get(id).map_or(0, SourceFetcher::member_count);
+                let ids = (0..count).map(|number| (leader.id, number));
+                let id = ids.min_by_key(load).expect("there is at least one");
+                copied.route = Some(Route { fetcher: id, leader_epoch: leader.epoch });
+                self.fetchers.entry(id).or_insert_with(SourceFetcher::new).add(topic_partition);
+                id
+            }
+        };
+        let fetcher = self.fetchers.get_mut(&fetcher).expect("a fetcher with a partition stays");
+        fetcher.connection.aim(cx, leader.address, security);
+    }
+
+    /// Handles the end of a connection.
+    pub fn closed(&mut self, cx: &Context<'_>, conn: ConnId, why: CloseReason) {
+        if let Some(fetcher) = self.fetchers.values_mut().find(|it| it.connection.link.owns(conn)) {
+            fetcher.closed(cx, &mut self.copied, why);
+        } else if let Some(why) = self.metadata.link.closed(cx.reactor.now(), why) {
+            self.metadata_failed(cx, &self.metadata.unreachable(&why));
+        }
+        self.tell_fetchers();
+    }
+
+    /// The read of the last batch of the log `log_key` has ended.
+    pub fn read_done(
+        &mut self,
+        cx: &Context<'_>,
+        log_key: LogKey,
+        slices: &Result<Vec<Slice>, ErrorCode>,
+    ) {
+        self.copied.read_done(cx, log_key, slices);
+        self.tell_fetchers();
+    }
+}
+
+/// The leader of the partition `index` in the source's description of a topic.
+fn find_leader(
+    topic: &CopiedTopic,
+    index: i32,
+    described: Option<&MetadataResponseTopic>,
+    brokers: &BTreeMap<i32, Address>,
+) -> Result<SourceLeader, MirrorProblem> {
+    let described = described.ok_or(MirrorProblem::Deleted)?;
+    if !described.error_code.is_none() {
+        return Err(MirrorProblem::of_code(described.error_code));
+    }
+    // A source gets topic ids when it is upgraded, but never loses them.
+    if !topic.source_id.is_zero() && described.topic_id != topic.source_id {
+        return Err(MirrorProblem::Recreated);
+    }
+    // The partitions are usually in order, which spares a search for each of them.
+    let in_place =
+        described.partitions.get(index as usize).filter(|it| it.partition_index == index);
+    let partition =
+        in_place.or_else(|| described.partitions.iter().find(|it| it.partition_index == index));
+    let partition = partition.ok_or(MirrorProblem::Deleted)?;
+    let address = brokers.get(&partition.leader_id).filter(|_| partition.leader_id >= 0);
+    let address = address.ok_or(MirrorProblem::Refused(ErrorCode::LeaderNotAvailable))?;
+    Ok(SourceLeader {
+        id: partition.leader_id,
+        epoch: partition.leader_epoch,
+        address: address.clone(),
+    })
+}
