@@ -2,14 +2,17 @@
 //! `ringlog mirror`, the console and the brokers send them.
 //!
 //! Their keys lie far from Kafka's, and a broker names them only to a client whose id is
-//! [`CLIENT_ID`]. The payloads are JSON, as the metadata keeps the same values in settings.
+//! [`CLIENT_ID`] or [`CONSOLE_CLIENT_ID`]. The payloads are JSON, as the metadata keeps the same
+//! values in settings.
 
 use crate::api::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// The client id to which ApiVersions names these APIs.
+/// The client id of `ringlog mirror`, and of a mirror in its source.
 pub const CLIENT_ID: &str = "ringlog-mirror";
+/// The client id of the console.
+pub const CONSOLE_CLIENT_ID: &str = "ringlog-console";
 
 /// The API that changes a mirror. A broker forwards it to the controller.
 pub const ALTER: Api =

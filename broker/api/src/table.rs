@@ -559,7 +559,8 @@ fn is_from_ringlog(request: &Request<'_>) -> bool {
 
 fn respond_to_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     let link = (is_from_ringlog(request) && metadata.config.cluster.pushes).then_some(LINK.api);
-    let knows_mirrors = request.client_id == Some(mirror::CLIENT_ID);
+    let knows_mirrors =
+        matches!(request.client_id, Some(mirror::CLIENT_ID | mirror::CONSOLE_CLIENT_ID));
     let mirrors = MIRRORS.iter().filter(|_| knows_mirrors).map(|row| row.api);
     let served = served_by(ListenerKind::Broker).chain(link).chain(mirrors);
     api_versions::handle(metadata, request, served)

@@ -7,6 +7,7 @@ import { Cluster } from './pages/cluster.js';
 import { Group } from './pages/group.js';
 import { Groups } from './pages/groups.js';
 import { Closed, Entrance, Login } from './pages/login.js';
+import { Mirrors } from './pages/mirrors.js';
 import { Overview } from './pages/overview.js';
 import { Subject } from './pages/subject.js';
 import { Subjects } from './pages/subjects.js';
@@ -24,6 +25,7 @@ const SECTIONS = {
   groups: 'Groups',
   schemas: 'Schemas',
   transactions: 'Transactions',
+  mirrors: 'Mirrors',
   access: 'Access',
   cluster: 'Cluster',
 };
@@ -61,6 +63,7 @@ function page(section, name, tab, session) {
     return name ? html`<${Subject} key=${name} name=${name} tab=${tab} />` : html`<${Subjects} />`;
   }
   if (section === 'transactions') return html`<${Transactions} />`;
+  if (section === 'mirrors') return html`<${Mirrors} />`;
   if (section === 'access') return html`<${Access} tab=${name} />`;
   if (section === 'cluster' && name) return html`<${Broker} key=${name} id=${name} tab=${tab} />`;
   return html`<${section === 'cluster' ? Cluster : Overview} nodeId=${session.node_id} />`;

@@ -259,6 +259,23 @@ groups:
             Consumers of old records are stuck. The node's log names the object and the error. If
             the bucket answers, run `ringlog log verify` on it to find missing or damaged objects.
 
+  - name: ringlog-mirrors
+    rules:
+      # A mirror that has stopped also fails /health. This rule finds one that is slow or paused.
+      - alert: RinglogMirrorBehind
+        expr: >-
+          max by (job, namespace, app_kubernetes_io_instance, mirror) (ringlog_mirror_lag_seconds)
+          > 300
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind."
+          description: >-
+            A failover would lose the newer records, and the source may delete them before they are
+            copied. This is normal during the first copy. `ringlog mirror status` says whether the
+            mirror has stopped, is paused, or is held back by its rate.
+
   - name: ringlog-groups
     rules:
       # Change the threshold to suit your topics. Kafka's console consumer leaves its groups behind.

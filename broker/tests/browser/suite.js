@@ -366,6 +366,25 @@ test("see a topic's consumers, and delete its oldest records", async (t) => {
   await you.inspects('transactions-empty');
 });
 
+test('watch a mirror copy, and see why it stops', async (t) => {
+  const [source, target] = await Promise.all([own(t, []), own(t, [])]);
+  const you = await Visitor.open(t, browser, target.url);
+  await you.follow('Mirrors');
+  await you.sees('This cluster mirrors no other');
+  await you.inspects('mirrors-empty');
+  await create(source, 'orders', '3');
+  await source.kcat(['-P', '-K|', '-t', 'orders'], orders(0, 100));
+  await target.command('mirror', 'create', 'old', '--source', source.kafka, '--topics', '.*');
+  await you.sees('100%');
+  await you.inspects('mirrors');
+  await target.command('mirror', 'pause', 'old');
+  await source.command('topic', 'delete', 'orders');
+  await create(source, 'orders', '3');
+  await target.command('mirror', 'resume', 'old');
+  await you.sees('deleted and created again');
+  await you.inspects('mirrors-stopped');
+});
+
 test('compare the versions of a schema, and read a message that has it', async (t) => {
   const broker = await own(t, []);
   const feed = (words, input) =>

@@ -20,6 +20,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/groups.js",
     "pages/login.js",
     "pages/messages.js",
+    "pages/mirrors.js",
     "pages/overview.js",
     "pages/produce.js",
     "pages/reset.js",

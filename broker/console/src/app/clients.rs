@@ -55,7 +55,7 @@ impl AdminClientPool {
         let bootstrap = BootstrapServers::new(&advertised)
             .with_shortcut(advertised, SocketAddr::new(ip, listener.address.port()))
             .with_timeout(TIMEOUT)
-            .with_client_id("ringlog-console");
+            .with_client_id(ringlog_wire::mirror::CONSOLE_CLIENT_ID);
         let tls = config.tls.of(&listener.name).cloned();
         AdminClientPool { bootstrap, tls, clocks, idle: Mutex::default() }
     }

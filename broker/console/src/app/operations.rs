@@ -21,6 +21,7 @@ use ringlog_metadata::access::{Principal, Resource};
 use ringlog_metrics::audit::{Actor, Change, Entrance, Outcome};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::{LeaderChange, SharedStatus};
+use ringlog_mirror::status::MirrorStatus;
 use ringlog_schemas::{MessageDecoder, SchemaWorkers};
 use ringlog_tools::acl::Acl;
 use ringlog_tools::registry::{DECODE_TIMEOUT, RegistrySchemas, RestClient};
@@ -92,6 +93,7 @@ static OPERATIONS: &[ConsoleOperation] = &[
     post("settings/change", change_settings),
     get("transactions", |admin, _| json(admin.open_transactions(None)?)),
     post("transaction/abort", abort_transaction),
+    get("mirrors", mirrors),
     get("users", access::users),
     post("user/save", access::save_user),
     post("user/delete", access::delete_user),
@@ -284,6 +286,11 @@ fn trim(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     }
     let Plan { name, plan } = parse(call.body)?;
     call.audited("delete-records", &Resource::topic(&name), admin.trim(&name, &plan).map(drop))
+}
+
+fn mirrors(admin: &mut Admin, _: &ConsoleCall<'_>) -> OperationResult {
+    let mirrors = ringlog_mirror::cluster::list(admin)?;
+    json(Vec::from_iter(mirrors.iter().map(MirrorStatus::overview)))
 }
 
 fn abort_transaction(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {

@@ -12,6 +12,7 @@ const PATHS = {
     'C13 10.5 17 17 12.5 17',
   cluster: 'M3 3.5h14v5H3zM3 11.5h14v5H3zM6 6h.1M6 14h.1',
   transactions: 'M3 7h13M13 4l3 3l-3 3M17 13H4M7 10l-3 3l3 3',
+  mirrors: 'M10 2.5v15M7 6v8l-4.5 1.5zM13 6v8l4.5 1.5z',
   access: 'M10 2.5l6.5 2.5v5c0 4-3 6.5-6.5 7.5C6.5 16.5 3.5 14 3.5 10V5z',
   theme: `${CIRCLE}M10 2.5v15M10 7l4.5-2.5M10 11l7-3.5M10 15l7.3-3.7`,
   leave: 'M8 3H3.5v14H8M13 6l4 4l-4 4M17 10H7.5',

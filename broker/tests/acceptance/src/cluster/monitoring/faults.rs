@@ -16,8 +16,8 @@ use ringlog_wire::api::offset_commit::OffsetCommitResponse;
 use super::prometheus::{NAMESPACE, Prometheus};
 use super::{LEDGER, ORDERS, instance, start_consumer, write};
 use crate::cluster::harness::{Cluster, Kind, require, words};
-use crate::cluster::secured;
 use crate::cluster::secured::Secrets;
+use crate::cluster::{sandbox, secured};
 use crate::connection::OFFSET_COMMIT;
 use crate::prober::bootstrap;
 use crate::promises::Promises;
@@ -38,6 +38,8 @@ const FIRST_SEGMENT: &str = "00000000000000000000.log";
 const BACKLOG: u64 = 120_000;
 /// A third of this many groups takes more than all memory of a shard.
 const LEFTOVER_GROUPS_MAX: usize = 5000;
+/// The port of the cluster that is mirrored.
+const SOURCE_PORT: u16 = 9192;
 /// The restarts that the rule about a crash loop needs.
 const RESTARTS: usize = 4;
 
@@ -53,6 +55,7 @@ pub enum Fault {
     FailedReplacement,
     LeftoverGroups,
     DeadBucket,
+    DeadSource,
     BadCertificates,
 }
 
@@ -80,6 +83,7 @@ impl Trial<'_, '_> {
                 Fault::FailedReplacement => self.failed_replacement(),
                 Fault::LeftoverGroups => self.leftover_groups(secrets),
                 Fault::DeadBucket => self.dead_bucket(s3),
+                Fault::DeadSource => self.dead_source(secrets),
                 Fault::BadCertificates => self.bad_certificates(secrets),
             }?;
         }
@@ -312,6 +316,33 @@ impl Trial<'_, '_> {
         })?;
         drop(consumer);
         s3.restart()
+    }
+
+    /// The source of a mirror dies.
+    fn dead_source(&mut self, secrets: &Secrets) -> Result<(), Failure> {
+        let program = self.cluster.ringlog_command(1).remove(0);
+        let address = (sandbox::host(sandbox::CLIENTS), SOURCE_PORT).into();
+        let folder = self.cluster.folder().to_path_buf();
+        let line = format!(
+            "{program} --listen {address} --http-listen none --shards 1 --cpus none --memory 128M \
+             --data-dir {}/source",
+            folder.display()
+        );
+        let command = words(&line).into_iter().map(String::from).collect();
+        let log = folder.join("source.log");
+        let source = Server::start(Plan { name: "the source", command, cpus: "", address, log })?;
+        let run = |line: String| process::run(&program, words(&line)).map(drop);
+        // The source has no logins, so the suite's own settings must not reach it.
+        run(format!("topic create far --bootstrap-server {address} --command-config /dev/null"))?;
+        let admin = format!(
+            "--bootstrap-server {} --command-config {}",
+            self.cluster.bootstrap(),
+            secrets.client("admin")
+        );
+        run(format!("mirror create old --source {address} --topics far {admin}"))?;
+        run(format!("mirror status old --wait {admin}"))?;
+        self.expect(&["RinglogMirrorBehind"], |_| source.kill())?;
+        run(format!("mirror failover old --yes {admin}"))
     }
 
     fn bad_certificates(&mut self, secrets: &Secrets) -> Result<(), Failure> {
