@@ -24,7 +24,7 @@ pub const ABORTED_PER_SEGMENT_MAX: usize = 1 << 16;
 /// allow more aborted transactions per segment than Ringlog does.
 pub const TXN_INDEX_BYTES_MAX: u64 = 64 << 20;
 /// The maximum size of a marker batch in bytes, with room for fields that later versions may add.
-pub(crate) const MARKER_BYTES_MAX: usize = 1024;
+pub const MARKER_BYTES_MAX: usize = 1024;
 
 const VERSION: i16 = 0;
 

@@ -14,6 +14,7 @@ use ringlog_wire::api::offset_commit::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use ringlog_wire::error::ErrorCode;
+use ringlog_wire::mirror;
 use ringlog_wire::names::shown;
 
 use super::{AuthorizedView, HandlerOutcome, Request};
@@ -28,6 +29,10 @@ pub fn handle(
     let to = request.response_target();
     let version = request.version;
     if let Err(code) = view.guard.check(Read, Resource::group(&body.group_id)) {
+        return HandlerOutcome::Respond(to.respond(&refused(with_code(body.topics, code))));
+    }
+    if request.client_id == Some(mirror::CLIENT_ID) && !are_copying(view, &body.topics) {
+        let code = ErrorCode::CoordinatorNotAvailable;
         return HandlerOutcome::Respond(to.respond(&refused(with_code(body.topics, code))));
     }
     let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
@@ -64,6 +69,12 @@ pub fn handle(
         response.topics.extend(refused(forbidden).topics);
         response
     })
+}
+
+/// Whether a mirror's agent may still commit offsets of these topics. A slow agent could otherwise
+/// undo the commits of consumers that have started after a promotion. It tries again without them.
+fn are_copying(view: &AuthorizedView<'_>, topics: &[OffsetCommitRequestTopic]) -> bool {
+    topics.iter().all(|topic| view.is_copying(&topic.name))
 }
 
 fn possible_resets(topics: &[OffsetCommitRequestTopic]) -> Vec<OffsetReset> {

@@ -46,6 +46,13 @@ impl<'a> AuthorizedView<'a> {
         &self.metadata.config
     }
 
+    /// Whether a topic is a mirror's copy that still follows its source, and the client may see it.
+    pub fn is_copying(&self, topic: &str) -> bool {
+        let state = self.metadata.image.mirror_topic(topic);
+        state.is_some_and(|state| state.phase.copies())
+            && self.guard.check(AclOperation::Describe, Resource::topic(topic)).is_ok()
+    }
+
     /// Writes audit lines in the name of the request's client.
     pub fn auditor(&self, request: &Request<'_>) -> Auditor {
         self.metadata.auditor(request)

@@ -1,6 +1,6 @@
 //! The handle of a cluster: connections to its brokers, who leads which partition, and retries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ringlog_wire::ErrorCode;
@@ -251,7 +251,14 @@ impl Admin {
         check(response.error_code, &None)?;
         let brokers = response.brokers.iter();
         self.brokers = brokers.map(|it| (it.node_id, address(&it.host, it.port))).collect();
-        if names.is_none() {
+        // A handle may live long, so it keeps nothing about brokers and topics that it did not ask
+        // for. A mirror's source could make up new ones for ever.
+        let addresses = BTreeSet::from_iter(self.brokers.values().chain([&self.default_address]));
+        self.clients.retain(|address, _| addresses.contains(address));
+        if let Some(names) = names {
+            let names = BTreeSet::from_iter(names.iter().map(String::as_str));
+            response.topics.retain(|topic| names.contains(name_of(topic)));
+        } else {
             self.leaders.clear();
         }
         response.topics.sort_by(|one, other| one.name.cmp(&other.name));

@@ -62,12 +62,17 @@ impl Admin {
     /// partitions.
     ///
     /// # Errors
-    /// A topic does not exist, or a partition has no leader.
+    /// A topic does not exist, a partition has no leader, or there are over 200,000 partitions.
     pub fn end_offsets(&mut self, topics: &[String]) -> Result<BTreeMap<String, Vec<i64>>> {
+        /// Each partition has a copy of its topic's name, and the broker may not be trusted.
+        const PARTITIONS_MAX: usize = 200_000;
         let mut keys = Vec::new();
         for topic in self.metadata(Some(topics))? {
             let name = name_of(&topic);
             check_topic(name, topic.error_code, &None)?;
+            if keys.len() + topic.partitions.len() > PARTITIONS_MAX {
+                return Err(Error::refused(format!("there are over {PARTITIONS_MAX} partitions")));
+            }
             keys.extend(topic.partitions.iter().map(|it| (name.to_string(), it.partition_index)));
         }
         let mut ends = BTreeMap::<String, Vec<i64>>::new();

@@ -66,8 +66,9 @@ pub struct TopicRules {
     pub takes_conditions: bool,
     /// Whether the topic is a mirror's copy, to which only its source's batches are appended.
     pub is_read_only: bool,
-    /// Whether the cluster has ever had a mirror, so that a log may have another cluster's batches.
-    pub may_have_copies: bool,
+    /// Only producer ids below this one may occur in another cluster's batches too. It is 0 unless
+    /// this cluster has had a mirror.
+    pub producer_id_floor: i64,
 }
 
 impl Default for TopicRules {
@@ -85,7 +86,7 @@ impl Default for TopicRules {
             min_isr: 1,
             takes_conditions: false,
             is_read_only: false,
-            may_have_copies: false,
+            producer_id_floor: 0,
         }
     }
 }
@@ -210,7 +211,7 @@ impl TopicRules {
             min_isr: values.number(topic_config::MIN_INSYNC_REPLICAS).max(1) as usize,
             takes_conditions: topic == SCHEMAS_TOPIC,
             is_read_only: sources.image.is_read_only(topic),
-            may_have_copies: sources.image.producer_id_floor() > 0,
+            producer_id_floor: sources.image.producer_id_floor(),
             verifies_transactions: sources
                 .broker_value("transaction.partition.verification.enable")
                 .is_none_or(|value| trim(value).eq_ignore_ascii_case("true")),

@@ -1,6 +1,6 @@
 //! One round of a mirror's agent. The [crate](crate) lists its steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use ringlog_client::{Admin, Error, Result, now};
@@ -32,6 +32,8 @@ pub struct Agent {
     settings_read_at: Option<Instant>,
     /// The topics that the controller has refused, each with the reason and the time.
     refusals: BTreeMap<String, (String, Instant)>,
+    /// The source's groups in the last round that has ended well.
+    groups: BTreeSet<String>,
     drain: DrainWatch,
     started: Instant,
     failing_since: Option<Instant>,
@@ -47,6 +49,7 @@ impl Agent {
             settings: BTreeMap::new(),
             settings_read_at: None,
             refusals: BTreeMap::new(),
+            groups: BTreeSet::new(),
             drain: DrainWatch::default(),
             started: now(),
             failing_since: None,
@@ -168,7 +171,11 @@ impl Agent {
 
         self.read_settings(status, &found.topics)?;
         self.refusals.retain(|_, (_, at)| now() - *at < REFUSAL_PAUSE);
-        let mut waits_for = Vec::new();
+        // The topics that differ from their source, each with the reason.
+        let mut outdated = Vec::new();
+        for name in found.unavailable {
+            outdated.push((name, "is not available in the source".to_string()));
+        }
         for (name, topic) in &mut found.topics {
             // The image may be newer than the status, and have the mirror's own new topic.
             let is_own = image.mirror_topic(name).is_some_and(|state| state.mirror == self.name);
@@ -181,19 +188,23 @@ impl Agent {
             if status.topics.get(name).is_some_and(|topic| !topic.phase().copies()) {
                 continue;
             }
-            // A topic without a result is so new that a broker of the source does not know it yet.
-            let Some(settings) = self.settings.get(name) else { continue };
+            let Some(settings) = self.settings.get(name) else {
+                // Usually the topic is so new that a broker of the source does not know it yet.
+                outdated.push((name.clone(), "has settings that cannot be read yet".into()));
+                continue;
+            };
             report.warnings.extend(take_settings(topic, settings));
             if plan::must_follow(status, topic) {
-                match self.follow(&found.cluster_id, topic)? {
-                    None => waits_for.push(format!("topic {name} has changed in the source")),
-                    Some(why) => report
-                        .warnings
-                        .push(format!("topic {name} does not follow the source: {why}")),
+                let mut reason = "has changed in the source".to_string();
+                if let Some(why) = self.follow(&found.cluster_id, topic)? {
+                    reason = format!("does not follow the source: {why}");
+                    report.warnings.push(format!("topic {name} {reason}"));
                 }
+                outdated.push((name.clone(), reason));
             }
         }
-        Ok(waits_for)
+        outdated.retain(|(name, _)| plan::is_awaited(status, name));
+        Ok(outdated.iter().map(|(name, reason)| format!("topic {name} {reason}")).collect())
     }
 
     /// Reads the settings of the new topics, and from time to time those of all.
@@ -244,8 +255,11 @@ impl Agent {
     fn copy_offsets(&mut self, status: &MirrorStatus) -> Result<OffsetsRound> {
         let pattern = source::pattern(&status.mirror.groups)?;
         let (_, source) = self.source.as_mut().expect("the topics were just read");
-        OffsetCopier { source, target: &mut self.own, status, round: OffsetsRound::default() }
-            .run(&pattern)
+        let target = &mut self.own;
+        let copier = OffsetCopier { source, target, status, round: OffsetsRound::default() };
+        let mut round = copier.run(&pattern, &self.groups)?;
+        self.groups = std::mem::take(&mut round.known);
+        Ok(round)
     }
 
     /// Seals the draining topics if nothing is missing.
@@ -302,7 +316,8 @@ fn take_settings(topic: &mut TopicOfSource, settings: &SourceSettings) -> Option
     match settings {
         SourceSettings::Forbidden => Some(format!(
             "the settings of topic {name} do not follow, because the login lacks DescribeConfigs \
-             on it. A new copy then deletes and compacts nothing"
+             on it. A new copy then deletes and compacts nothing, and assumes that the source \
+             has the default delete.retention.ms"
         )),
         SourceSettings::Known { values, invalid } => {
             topic.settings = Some(values.clone());

@@ -70,6 +70,14 @@ fn explain(error: Error) -> Error {
     )
 }
 
+/// Names the `right` that a refused request needs.
+fn check_right(code: ErrorCode, right: &str) -> Result<()> {
+    if code != ErrorCode::ClusterAuthorizationFailed {
+        return Ok(());
+    }
+    check(code, &Some(format!("this needs the right {right} on the cluster")))
+}
+
 /// Has the controller change the mirror `name`.
 ///
 /// # Errors
@@ -78,6 +86,7 @@ pub fn alter(cluster: &mut impl Cluster, name: &str, change: &MirrorChange) -> R
     let request =
         AlterMirrorRequest { name: name.into(), change: mirror::encode(change).into_bytes() };
     let response: AlterMirrorResponse = cluster.ask(None, &ALTER, &request).map_err(explain)?;
+    check_right(response.error_code, "Alter")?;
     check(response.error_code, &response.error_message)
 }
 
@@ -89,6 +98,7 @@ fn describe(
     let request = DescribeMirrorsRequest { name: name.map(String::from) };
     let response: DescribeMirrorsResponse =
         cluster.ask(broker, &DESCRIBE, &request).map_err(explain)?;
+    check_right(response.error_code, "Describe")?;
     check(response.error_code, &None)?;
     serde_json::from_slice(&response.reports).map_err(|error| {
         Error::new(ErrorKind::Other, format!("a broker's report is invalid: {error}"))

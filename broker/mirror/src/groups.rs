@@ -26,6 +26,8 @@ const FETCH_MANY: Api = Api { min: 8, max: 9, ..offset_fetch::API };
 const FETCH_ONE: Api = Api { min: 7, max: 7, ..offset_fetch::API };
 /// The versions that take many groups at once (KIP-699).
 const FIND_COORDINATORS: Api = Api { min: 4, ..find_coordinator::API };
+/// The versions that take one group.
+const FIND_COORDINATOR: Api = Api { max: 3, ..find_coordinator::API };
 /// The versions that name topics.
 const COMMIT: Api = Api { max: 9, ..offset_commit::API };
 
@@ -67,6 +69,14 @@ pub fn coordinators(
         by_broker.entry(coordinator.node_id).or_default().push(coordinator.key);
     }
     Ok(by_broker)
+}
+
+/// Whether the group's coordinator is offline. Ask only about a group that the cluster has had, or
+/// else the cluster may create its offsets topic.
+pub fn lacks_coordinator(cluster: &mut impl Cluster, group: &str) -> Result<bool> {
+    let request = FindCoordinatorRequest { key: group.into(), ..Default::default() };
+    let response: FindCoordinatorResponse = cluster.ask(None, &FIND_COORDINATOR, &request)?;
+    Ok(response.error_code == ErrorCode::CoordinatorNotAvailable)
 }
 
 /// The offsets of one group in an OffsetFetch response, whose two forms have the same fields.

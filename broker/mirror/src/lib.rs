@@ -7,7 +7,7 @@
 //! |--|--|--|
 //! | Ask all brokers how far the copies are. | [`status`] | [`cluster`] |
 //! | Save that progress, and finish the promotion of sealed topics. | [`plan`] | |
-//! | Create the source's new topics and partitions, and copy their settings. | [`plan`] | [`source`] |
+//! | Create new topics and partitions, and copy their settings. | [`plan`] | [`source`] |
 //! | Copy the groups' offsets. | `offsets` | `groups` |
 //! | Seal the draining topics once nothing is missing. | [`drain`] | |
 //!

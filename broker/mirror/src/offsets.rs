@@ -23,6 +23,8 @@ use crate::status::MirrorStatus;
 const GROUPS_PER_REQUEST: usize = 200;
 /// The most groups that a round names for each kind of finding.
 const NAMED_MAX: usize = 20;
+/// The most groups that a round looks for after they have vanished from the source's lists.
+const VANISHED_MAX: usize = 200;
 /// A group that no source has. Only an ACL for all groups lets the login ask about it.
 const PROBE_GROUP: &str = "?ringlog-mirror-probe";
 
@@ -37,6 +39,8 @@ pub struct OffsetsRound {
     pub waits_for: Vec<String>,
     /// A hash of the source's offsets in the draining topics.
     pub digest: u64,
+    /// The groups that have offsets in the mirror's topics.
+    pub known: BTreeSet<String>,
 }
 
 /// Adds a line about a group, unless there are many already. A stranger may have chosen its id.
@@ -69,8 +73,9 @@ pub struct OffsetCopier<'a, S, T> {
 }
 
 impl<'a, S: Cluster, T: Cluster> OffsetCopier<'a, S, T> {
-    /// Copies the offsets of the groups that `wanted` matches.
-    pub fn run(mut self, wanted: &Regex) -> Result<OffsetsRound> {
+    /// Copies the offsets of the groups that `wanted` matches. `earlier` is
+    /// [`OffsetsRound::known`] of the round before.
+    pub fn run(mut self, wanted: &Regex, earlier: &BTreeSet<String>) -> Result<OffsetsRound> {
         let brokers = self.source.broker_ids().map_err(explain)?;
         for broker in &brokers {
             let mut listed = groups::list(self.source, *broker).map_err(explain)?;
@@ -81,10 +86,24 @@ impl<'a, S: Cluster, T: Cluster> OffsetCopier<'a, S, T> {
                 self.copy(*broker, listed)?;
             }
         }
+        self.find_vanished(earlier)?;
         if let Some(broker) = brokers.first().filter(|_| wanted.is_match(PROBE_GROUP)) {
             self.check_rights(*broker)?;
         }
         Ok(self.round)
+    }
+
+    /// No broker lists a group whose coordinator is offline. A promotion has to wait for such a
+    /// group, because its last commit may not have been copied.
+    fn find_vanished(&mut self, earlier: &BTreeSet<String>) -> Result<()> {
+        let vanished = earlier.difference(&self.round.known).take(VANISHED_MAX);
+        for id in Vec::from_iter(vanished.cloned()) {
+            if groups::lacks_coordinator(self.source, &id).map_err(explain)? {
+                note(&mut self.round.waits_for, &id, "has no coordinator in the source");
+                self.round.known.insert(id);
+            }
+        }
+        Ok(())
     }
 
     /// Warns if the source may hide groups, which ListGroups does without an error.
@@ -120,6 +139,7 @@ impl<'a, S: Cluster, T: Cluster> OffsetCopier<'a, S, T> {
             match found.remove(id) {
                 Some(Ok(offsets)) if !offsets.is_empty() => {
                     self.watch_drain(group, &offsets);
+                    self.round.known.insert(id.clone());
                     wanted.insert(id.clone(), offsets);
                 }
                 Some(Err(error)) if error.kind == ErrorKind::NotAuthorized => {
@@ -213,5 +233,47 @@ impl<'a, S: Cluster, T: Cluster> OffsetCopier<'a, S, T> {
             self.round.groups += 1;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlog_metadata::mirror::BrokerReport;
+    use ringlog_wire::ErrorCode;
+    use ringlog_wire::api::Api;
+    use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse};
+    use ringlog_wire::message::Message;
+
+    use super::*;
+
+    /// A cluster whose only broker lists no group, and answers FindCoordinator with this code.
+    struct WithoutGroups(ErrorCode);
+
+    impl Cluster for WithoutGroups {
+        fn broker_ids(&mut self) -> Result<Vec<i32>> {
+            Ok(vec![1])
+        }
+
+        fn ask<R: Message>(&mut self, _: Option<i32>, api: &Api, _: &impl Message) -> Result<R> {
+            if api.key != find_coordinator::API.key {
+                return Ok(R::default());
+            }
+            let mut bytes = Vec::new();
+            FindCoordinatorResponse { error_code: self.0, ..Default::default() }
+                .write(3, &mut bytes);
+            Ok(R::read_at_most(3, &bytes, 1).unwrap())
+        }
+    }
+
+    #[test]
+    fn a_vanished_group_is_awaited_only_while_its_coordinator_is_offline() {
+        let status = &MirrorStatus::new("old".into(), BrokerReport::default());
+        let earlier = BTreeSet::from(["billing".to_string()]);
+        for (code, awaited) in [(ErrorCode::CoordinatorNotAvailable, 1), (ErrorCode::None, 0)] {
+            let [source, target] = &mut [WithoutGroups(code), WithoutGroups(code)];
+            let copier = OffsetCopier { source, target, status, round: OffsetsRound::default() };
+            let round = copier.run(&Regex::new("billing").unwrap(), &earlier).unwrap();
+            assert_eq!((round.waits_for.len(), round.known.len()), (awaited, awaited));
+        }
     }
 }

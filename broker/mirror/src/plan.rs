@@ -57,6 +57,15 @@ pub fn must_follow(status: &MirrorStatus, source: &TopicOfSource) -> bool {
     has_changed && topic.phase().copies() && is_same_topic(topic, source)
 }
 
+/// Whether a planned promotion has to wait until this topic of the source is followed. That of the
+/// whole mirror also waits for a topic that has no copy yet, because none is made afterwards.
+pub fn is_awaited(status: &MirrorStatus, topic: &str) -> bool {
+    match status.topics.get(topic) {
+        Some(topic) => topic.phase() == TopicPhase::Draining,
+        None => status.mirror.is_ending,
+    }
+}
+
 /// Whether the source still has the topic of which this is a copy. The settings of a topic that was
 /// created again must not delete the old topic's records.
 pub fn is_same_topic(topic: &TopicStatus, source: &TopicOfSource) -> bool {

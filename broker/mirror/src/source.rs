@@ -20,6 +20,8 @@ const RESPONSE_BYTES_MAX: u32 = 32 << 20;
 const RESPONSE_ELEMENTS_MAX: usize = 1_600_000;
 /// The most topics whose settings one request asks for.
 const TOPICS_PER_REQUEST: usize = 500;
+/// The most bytes of the file of `--source-config`.
+const LOGIN_FILE_BYTES_MAX: u64 = 1 << 20;
 /// The most bytes of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
@@ -41,7 +43,13 @@ pub fn pattern(text: &str) -> Result<Regex> {
 ///
 /// # Errors
 /// The file or a store that it names cannot be used. The message quotes no value of the file.
+#[allow(clippy::disallowed_methods, reason = "no shard calls this")]
 pub fn security(path: &str) -> Result<SecurityConfig> {
+    // A client chooses the path, and a device or a pipe would never end.
+    let is_odd = |file: std::fs::Metadata| !file.is_file() || file.len() > LOGIN_FILE_BYTES_MAX;
+    if std::fs::metadata(path).is_ok_and(is_odd) {
+        return Err(Error::invalid("it is no regular file of at most 1 MiB"));
+    }
     SecurityConfig::read(path, drop)
 }
 
@@ -71,10 +79,13 @@ pub fn explain(error: Error) -> Error {
 }
 
 /// The topics of the source that a mirror copies.
+#[derive(Default)]
 pub(crate) struct SourceTopics {
     pub cluster_id: String,
     /// They have no settings yet.
     pub topics: BTreeMap<String, TopicOfSource>,
+    /// The topics that the source lists with an error.
+    pub unavailable: Vec<String>,
     /// Whether the pattern matches the topic of a schema registry, which is left out.
     pub has_schemas: bool,
 }
@@ -86,15 +97,19 @@ pub(crate) fn topics(source: &mut Admin, is_wanted: impl Fn(&str) -> bool) -> Re
     let response: MetadataResponse = source.call(&Api { min: 4, ..metadata::API }, &request)?;
     check(response.error_code, &None)?;
     let cluster_id = response.cluster_id.unwrap_or_default();
-    let mut found = SourceTopics { cluster_id, topics: BTreeMap::new(), has_schemas: false };
+    let mut found = SourceTopics { cluster_id, ..SourceTopics::default() };
     for mut topic in response.topics {
         let name = topic.name.unwrap_or_default();
-        let is_usable = topic.error_code.is_none() && names::check_topic_name(&name).is_ok();
-        if !is_usable || topic.is_internal || names::is_internal(&name) || !is_wanted(&name) {
+        let is_valid = names::check_topic_name(&name).is_ok();
+        if !is_valid || topic.is_internal || names::is_internal(&name) || !is_wanted(&name) {
             continue;
         }
         if name == SCHEMAS_TOPIC {
             found.has_schemas = true;
+            continue;
+        }
+        if !topic.error_code.is_none() {
+            found.unavailable.push(name);
             continue;
         }
         topic.partitions.sort_by_key(|partition| partition.partition_index);

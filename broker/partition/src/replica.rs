@@ -781,8 +781,8 @@ impl<M: ChunkAllocator> Partition<M> {
     /// `wire/PROTOCOL.md`).
     ///
     /// # Errors
-    /// POLICY_VIOLATION for a log that is compacted only, OFFSET_OUT_OF_RANGE above the high
-    /// watermark, KAFKA_STORAGE_ERROR for a log that failed.
+    /// POLICY_VIOLATION for a log that is compacted only or is a mirror's copy, OFFSET_OUT_OF_RANGE
+    /// above the high watermark, KAFKA_STORAGE_ERROR for a log that failed.
     pub fn delete_records(
         &mut self,
         before: i64,
@@ -793,7 +793,7 @@ impl<M: ChunkAllocator> Partition<M> {
             return Err(ErrorCode::KafkaStorageError);
         }
         let cleanup = self.log.config().cleanup;
-        if cleanup.compact && !cleanup.delete {
+        if self.rules.is_read_only || cleanup.compact && !cleanup.delete {
             return Err(ErrorCode::PolicyViolation);
         }
         let before = match before {

@@ -137,6 +137,16 @@ impl CopiedPartitions {
         self.partitions.insert(replica.topic_partition, copied);
     }
 
+    /// Gives a partition a route. Its leader in the source may be another than before, even if the
+    /// last route has ended without a problem, as at a pause.
+    pub fn route(&mut self, cx: &Context<'_>, topic_partition: TopicPartition, route: Route) {
+        let Some(copied) = self.partitions.get_mut(&topic_partition) else { return };
+        copied.route = Some(route);
+        if let Some(partition) = copied.leader(cx) {
+            copied.copier.doubt(partition);
+        }
+    }
+
     /// Takes a partition away from its fetcher, until `retry_at` at least.
     pub fn unroute(&mut self, topic_partition: TopicPartition, retry_at: Instant) {
         self.retry_at = Some(self.retry_at.map_or(retry_at, |at| at.min(retry_at)));

@@ -27,11 +27,11 @@ use crate::message::JobCompletion;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the file with the login is read again, so that a new password needs no restart.
 const SECURITY_INTERVAL: Duration = Duration::from_secs(10);
-/// A broker's shards together have about this many connections to each broker of the source. Each
-/// has one fetch in flight, so on a long link some carry records while the others ask.
-const FETCHERS_PER_BROKER: usize = 8;
-/// The most of them that one shard has.
-const FETCHERS_PER_SHARD_MAX: usize = 4;
+/// A broker's shards together have one connection to each broker of the source for each millisecond
+/// of the round trip, within these limits. With Kafka's default send buffer, a connection carries
+/// only about 130 KB in each round trip. So these connections carry about 130 MB/s.
+const FETCHERS_MIN: usize = 4;
+const FETCHERS_MAX: usize = 64;
 /// The most brokers of the source that stand in for its bootstrap addresses.
 const KNOWN_BROKERS_MAX: usize = 16;
 /// The longest name that DNS allows, in bytes.
@@ -62,6 +62,8 @@ pub struct SourceCluster {
     /// When the last Metadata request was sent, and for which of this cluster's topics.
     asked: Option<(Instant, BTreeSet<ringlog_wire::Uuid>)>,
     refresh_at: Instant,
+    /// The shortest time in which the source has answered such a request.
+    round_trip: Duration,
     copied: CopiedPartitions,
     fetchers: BTreeMap<FetcherId, SourceFetcher>,
     fetched_bytes: u64,
@@ -80,6 +82,7 @@ impl SourceCluster {
             attempt: 0,
             asked: None,
             refresh_at: cx.reactor.now(),
+            round_trip: Duration::MAX,
             copied: CopiedPartitions::default(),
             fetchers: BTreeMap::new(),
             fetched_bytes: 0,
@@ -139,6 +142,7 @@ impl SourceCluster {
         self.tell_fetchers();
         if must_reconnect {
             self.known_brokers.clear();
+            self.round_trip = Duration::MAX;
             self.disconnect_unused(cx, true);
         }
     }
@@ -321,6 +325,7 @@ impl SourceCluster {
     /// Brings the routes in line with a Metadata response.
     fn route_all(&mut self, cx: &mut Context<'_>, response: &MetadataResponse) {
         let Some((asked_at, asked_for)) = self.asked.take() else { return };
+        self.round_trip = self.round_trip.min(cx.reactor.now() - asked_at);
         self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
         let mut brokers = BTreeMap::new();
         for broker in response.brokers.iter().filter(|it| it.host.len() <= HOST_BYTES_MAX) {
@@ -359,8 +364,7 @@ impl SourceCluster {
         let Some(Ok(security)) = &self.security else {
             return self.copied.unroute(topic_partition, cx.reactor.now());
         };
-        let copied = self.copied.partitions.get_mut(&topic_partition).expect("it was just listed");
-        let fetcher = match copied.route {
+        let fetcher = match self.copied.partitions[&topic_partition].route {
             Some(route) if (route.fetcher.0, route.leader_epoch) == (leader.id, leader.epoch) => {
                 route.fetcher
             }
@@ -372,13 +376,18 @@ impl SourceCluster {
                 return self.copied.fail(cx, topic_partition, problem);
             }
             None => {
-                let count = (FETCHERS_PER_BROKER / cx.shared.config.shards)
-                    .clamp(1, FETCHERS_PER_SHARD_MAX);
+                let of_broker = self.round_trip.as_millis() as usize;
+                let count =
+                    of_broker.clamp(FETCHERS_MIN, FETCHERS_MAX).div_ceil(cx.shared.config.shards);
                 let load =
                     |id: &FetcherId| self.fetchers.get(id).map_or(0, SourceFetcher::member_count);
                 let ids = (0..count).map(|number| (leader.id, number));
                 let id = ids.min_by_key(load).expect("there is at least one");
-                copied.route = Some(Route { fetcher: id, leader_epoch: leader.epoch });
+                self.copied.route(
+                    cx,
+                    topic_partition,
+                    Route { fetcher: id, leader_epoch: leader.epoch },
+                );
                 self.fetchers.entry(id).or_insert_with(SourceFetcher::new).add(topic_partition);
                 id
             }

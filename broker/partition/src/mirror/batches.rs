@@ -1,6 +1,6 @@
 //! Checks the batches of a source, which is not trusted.
 
-use ringlog_storage::transaction::TxnMarker;
+use ringlog_storage::transaction::{MARKER_BYTES_MAX, TxnMarker};
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, MAGIC, OVERHEAD_BYTES};
 
 use super::problem::MirrorProblem;
@@ -65,8 +65,9 @@ fn check(batch: &Batch<'_>) -> Result<(), &'static str> {
     if header.is_transactional() && (header.producer_id < 0 || header.producer_epoch < 0) {
         return Err("its transaction has no producer");
     }
-    // Compaction may leave a control batch without its record.
-    if header.is_control() && header.records_count > 0 && TxnMarker::decode(batch).is_none() {
+    // Compaction may leave a control batch without its record. Recovery reads no large one.
+    let is_marker = || header.size() <= MARKER_BYTES_MAX && TxnMarker::decode(batch).is_some();
+    if header.is_control() && header.records_count > 0 && !is_marker() {
         return Err("it is a control batch of an unknown kind");
     }
     Ok(())
@@ -105,5 +106,56 @@ pub(super) fn compare(own: &BatchHeader, of_source: &BatchHeader) -> Comparison 
         Comparison::Inconclusive
     } else {
         Comparison::Different
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlog_wire::batch::{BatchBuilder, BatchOptions};
+
+    use super::*;
+
+    /// A batch of three records at offset 10.
+    fn batch() -> Vec<u8> {
+        let mut builder = BatchBuilder::new(BatchOptions { base_offset: 10, ..Default::default() });
+        for _ in 0..3 {
+            builder.push(1000, None, Some(b"value"), &[]);
+        }
+        builder.finish()
+    }
+
+    #[test]
+    fn only_compaction_may_change_the_last_batch() {
+        use Comparison::{Different, Inconclusive, Same};
+        let own = BatchHeader::parse(&batch()).unwrap();
+        let crc = own.crc ^ 1;
+        for (of_source, expected) in [
+            (own, Same),
+            // The copy may have replaced an epoch that was missing.
+            (BatchHeader { partition_leader_epoch: 3, ..own }, Same),
+            (BatchHeader { crc, ..own }, Different),
+            (BatchHeader { base_offset: 11, ..own }, Different),
+            (BatchHeader { crc, records_count: 1, producer_id: 7, ..own }, Different),
+            (BatchHeader { crc, records_count: 1, ..own }, Inconclusive),
+            (BatchHeader { base_offset: 13, ..own }, Inconclusive),
+        ] {
+            assert_eq!(compare(&own, &of_source), expected, "{of_source:?}");
+        }
+    }
+
+    #[test]
+    fn a_batch_that_was_cut_off_ends_the_records() {
+        let bytes = batch();
+        for length in 0..bytes.len() {
+            assert!(matches!(next_entry(&mut &bytes[..length]), Ok(None)), "{length}");
+        }
+    }
+
+    #[test]
+    fn an_offset_that_could_overflow_is_refused() {
+        for offset in [-1, OFFSET_MAX, i64::MAX] {
+            let bytes = [&offset.to_be_bytes()[..], &batch()[8..]].concat();
+            assert!(next_entry(&mut &bytes[..]).is_err(), "{offset}");
+        }
     }
 }

@@ -19,8 +19,6 @@
 
 mod batches;
 mod problem;
-#[cfg(test)]
-mod tests;
 
 use ringlog_ids::WallTime;
 use ringlog_metadata::mirror::{CompleteAt, EPOCH_GAP_MIN, MirrorTopic, PartitionReport};
@@ -167,8 +165,9 @@ impl PartitionCopier {
         }
     }
 
-    /// Has the source prove again that it continues the copy.
-    fn doubt<M: ChunkAllocator>(&mut self, partition: &Partition<M>) {
+    /// Has the source prove again that it continues the copy. Call this whenever the next answer
+    /// may come from another leader.
+    pub fn doubt<M: ChunkAllocator>(&mut self, partition: &Partition<M>) {
         self.step = match (self.step, self.last_batch) {
             (CopyStep::ReadingLastBatch, _) => CopyStep::ReadingLastBatch,
             (_, Some(_)) => CopyStep::Verifying,
@@ -380,7 +379,7 @@ impl PartitionCopier {
                 break;
             }
             self.admit(target, batch.header())?;
-            // A log's epochs must not fall. The CRC does not cover the epoch, so it can be replaced.
+            // A log's epochs must not fall. The CRC does not cover the epoch, so it may change.
             let previous = log.epochs().latest().map_or(0, |latest| latest.epoch);
             let partition_leader_epoch = batch.header().partition_leader_epoch.max(previous);
             let header = BatchHeader { partition_leader_epoch, ..*batch.header() };

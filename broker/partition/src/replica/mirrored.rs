@@ -25,7 +25,7 @@ const ABORTS_PER_CALL: usize = 1000;
 impl<M: ChunkAllocator> Partition<M> {
     /// The offset below which the log has another cluster's batches, or 0 if it has none.
     pub(super) fn find_copied_end(&self) -> i64 {
-        if !self.rules.may_have_copies {
+        if self.rules.producer_id_floor == 0 {
             return 0;
         }
         let epochs = self.log.epochs().entries();
@@ -37,7 +37,10 @@ impl<M: ChunkAllocator> Partition<M> {
 
     /// Whether the log knows this producer id only from another cluster's batches.
     fn is_copied_producer(&self, producer_id: i64) -> bool {
-        self.log.producers().get(producer_id).is_some_and(|entry| {
+        // After a restart, the log may not know where a producer's last marker was. The floor
+        // keeps that from fencing a producer whose id a new start would not replace.
+        let entry = self.log.producers().get(producer_id);
+        entry.filter(|_| producer_id < self.rules.producer_id_floor).is_some_and(|entry| {
             entry.last().map_or(entry.heard_at, |batch| batch.last_offset) < self.copied_end
         })
     }

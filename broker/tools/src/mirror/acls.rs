@@ -1,5 +1,5 @@
-//! `ringlog mirror copy-acls`. The command copies the ACLs once, with its user's own rights here. So
-//! a source never decides by itself who may do what in this cluster.
+//! `ringlog mirror copy-acls`. The command copies the ACLs once, with its user's own rights here.
+//! So a source never decides by itself who may do what in this cluster.
 
 use std::collections::BTreeSet;
 

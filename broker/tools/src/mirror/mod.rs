@@ -31,7 +31,8 @@ pub struct MirrorArgs {
 #[derive(Subcommand, Clone, Debug)]
 enum MirrorCommand {
     /// Begin to copy topics of another cluster. Nothing is ever written to that cluster
-    #[command(mut_arg("source", |arg| arg.required(true)), mut_arg("topics", |arg| arg.required(true)))]
+    #[command(mut_arg("source", |arg| arg.required(true)))]
+    #[command(mut_arg("topics", |arg| arg.required(true)))]
     Create {
         /// A name for the mirror
         name: String,

@@ -72,7 +72,8 @@ pub(super) fn promote(admin: &mut Admin, chosen: &ChosenTopics) -> Result<()> {
         cluster::alter(admin, &chosen.name, &MirrorChange::Promote(choice.for_change()))?;
         let name = &chosen.name;
         say(&format!(
-            "The promotion goes on without this command. `ringlog mirror resume {name}` calls it off."
+            "The promotion goes on without this command. `ringlog mirror resume {name}` calls it \
+             off."
         ));
     }
     await_promotion(admin, &choice)
@@ -122,9 +123,8 @@ fn await_promotion(admin: &mut Admin, choice: &Choice) -> Result<()> {
         let mut waiting = unpromoted(&status);
         waiting.retain(|topic| choice.is_whole_mirror || choice.has(topic));
         if waiting.is_empty() {
-            say(
-                "The topics are promoted, and take writes. Point their applications at this cluster.",
-            );
+            say("The topics are promoted, and take writes. Point their applications at this \
+                 cluster.");
             return Ok(());
         }
         let is_copying = |topic: &String| status.topics[topic].phase() == TopicPhase::Copying;

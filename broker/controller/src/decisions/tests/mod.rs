@@ -2,6 +2,7 @@
 //! and settings are in `crate::tests`.
 
 mod balance;
+mod mirrors;
 mod outage;
 mod seeds;
 
