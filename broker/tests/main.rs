@@ -47,6 +47,7 @@ mod log_tool;
 mod logins;
 mod metadata_changes;
 mod metadata_snapshots;
+mod mirroring;
 mod monitoring;
 mod offsets;
 mod operating;

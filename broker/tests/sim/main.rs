@@ -41,6 +41,8 @@
 //! The tests in `stories` and `failover` use those two kinds of cluster without randomness: each is
 //! one written scenario.
 //!
+//! The tests in `stories::mirroring` copy a model of another cluster, in stories and from seeds.
+//!
 //! The broker stays deterministic as long as it takes time, randomness, files and threads from the
 //! shard crate, and never acts in the iteration order of a `std` hash map.
 

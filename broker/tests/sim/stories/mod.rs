@@ -32,6 +32,7 @@ mod journal;
 mod links;
 mod listeners;
 mod log_dirs;
+mod mirroring;
 mod outages;
 mod outcomes;
 mod queues;
@@ -57,6 +58,7 @@ use ringlog_console::health::BrokerSnapshot;
 use ringlog_metadata::{ImageBuilder, MetadataImage, PartitionImage};
 use ringlog_metrics::report;
 use ringlog_shard::sim::{self, Crash};
+use ringlog_simulation::seeds;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::Api;
 use ringlog_wire::message::Message;
@@ -125,8 +127,12 @@ impl Setup {
 
     /// Runs `main` in a new simulation, with brokers that are not started yet.
     pub fn simulate(self, main: impl AsyncFnOnce(Vec<Broker>) + 'static) {
+        self.simulate_seed(seeds::single(), main);
+    }
+
+    fn simulate_seed(self, seed: u64, main: impl AsyncFnOnce(Vec<Broker>) + 'static) {
         crate::show_log_lines();
-        sim::run(ringlog_simulation::seeds::single(), async move {
+        sim::run(seed, async move {
             sim::set_network(Duration::from_micros(100), 4 << 20);
             let brokers: Vec<_> = (1..=self.brokers).map(|id| self.broker(id)).collect();
             for (index, one) in brokers.iter().enumerate() {
@@ -162,7 +168,12 @@ pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + Clone + 'static) {
 /// Runs `story` only with Ringlog's controller.
 fn tell_with_own(setup: Setup, story: impl AsyncFnOnce(Story) + 'static) {
     println!("The story runs with Ringlog's controller.");
-    setup.simulate(async move |mut brokers| {
+    tell_seed(seeds::single(), setup, story);
+}
+
+/// Like [`tell_with_own`], for a story whose steps depend on the `seed`.
+fn tell_seed(seed: u64, setup: Setup, story: impl AsyncFnOnce(Story) + 'static) {
+    setup.simulate_seed(seed, async move |mut brokers| {
         let own = Rc::new(OwnController::start(&setup));
         for broker in &mut brokers {
             broker.flags.get_mut().join = Some(own.node.address.to_string());

@@ -1,0 +1,235 @@
+//! Production brokers mirror a model of another cluster.
+//!
+//! | file | what it has |
+//! |--|--|
+//! | `source`, `log` | the model, and the check of a copy |
+//! | `copying` | stories of a source that goes wrong |
+//! | `promotion` | stories of promotions, with a crash at each step |
+//! | `random` | seeds that mix all of that |
+//!
+//! A simulated broker runs no agent, because an agent is a blocking client. [`Mirrored`] plays the
+//! agent with its production rules. Groups' offsets are tested with real processes.
+
+mod copying;
+mod log;
+mod promotion;
+mod random;
+mod source;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringlog_client::requests;
+use ringlog_metadata::mirror::{self, BrokerReport, MirrorChange, MirrorOptions, TopicPhase};
+use ringlog_mirror::drain::{DrainVerdict, DrainWatch, SourcePosition};
+use ringlog_mirror::plan;
+use ringlog_mirror::status::MirrorStatus;
+use ringlog_shard::sim;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::fetch::{self, FetchResponse, PartitionData};
+use ringlog_wire::batch::Batch;
+use ringlog_wire::mirror::{
+    ALTER, AlterMirrorRequest, AlterMirrorResponse, DESCRIBE, DescribeMirrorsRequest,
+    DescribeMirrorsResponse,
+};
+
+use self::log::header_of;
+use self::source::{Release, Source};
+use super::{POLL, Setup, Story, WAIT_MAX, seconds, tell_with_own};
+use crate::clients::Connection;
+use crate::cluster::replicas::read_log;
+
+const MIRROR: &str = "old";
+const TOPIC: &str = "orders";
+/// The pause between two rounds of the agent.
+const ROUND: Duration = Duration::from_millis(300);
+
+/// Runs a story with a source of one partition, which has ten batches. It is not mirrored yet.
+fn tell(release: Release, story: impl AsyncFnOnce(Mirrored) + 'static) {
+    tell_with_own(Setup::DEFAULT, async move |handle| {
+        let mirrored = Mirrored { story: handle, source: Source::start(release, 1) };
+        mirrored.source.log(0).write(10);
+        story(mirrored).await;
+    });
+}
+
+/// A cluster and its source.
+#[derive(Clone)]
+struct Mirrored {
+    story: Story,
+    source: Rc<Source>,
+}
+
+impl Mirrored {
+    /// Creates the mirror, starts its agent, and waits for the topic. The source's topic has these
+    /// `settings`.
+    async fn create(&self, settings: &'static [(&str, &str)]) {
+        let options = MirrorOptions {
+            source: Some(source::address(0).to_string()),
+            topics: Some(TOPIC.into()),
+            replication_factor: Some(3),
+            ..MirrorOptions::default()
+        };
+        self.change(MirrorChange::Create(options)).await;
+        sim::spawn(self.clone().play_agent(settings));
+        self.story.wait_until("the topic exists", || self.phase().is_some()).await;
+    }
+
+    fn phase(&self) -> Option<TopicPhase> {
+        self.story.image().mirror_topic(TOPIC).map(|state| state.phase)
+    }
+
+    fn connect(&self, broker: i32) -> Connection {
+        Connection::open(self.story.broker(broker).address, seconds(3))
+    }
+
+    /// Asks some broker for a change. Returns the error code, if the broker answers.
+    async fn try_change(&self, change: &MirrorChange) -> Option<ErrorCode> {
+        let request =
+            AlterMirrorRequest { name: MIRROR.into(), change: mirror::encode(change).into_bytes() };
+        let broker = sim::random().range(1..4) as i32;
+        let response = self.connect(broker).call::<AlterMirrorResponse>(&ALTER, 0, &request).await;
+        Some(response.ok()?.error_code)
+    }
+
+    /// Repeats a change until it has succeeded, as an operator would.
+    async fn change(&self, change: MirrorChange) {
+        let began = sim::elapsed();
+        while self.try_change(&change).await != Some(ErrorCode::None) {
+            assert!(sim::elapsed() < began + WAIT_MAX, "{change:?} is refused");
+            sim::sleep(ROUND).await;
+        }
+    }
+
+    /// What the running brokers report.
+    async fn status(&self) -> Option<MirrorStatus> {
+        let mut status: Option<MirrorStatus> = None;
+        for broker in sim::shuffled(vec![1, 2, 3]) {
+            let request = DescribeMirrorsRequest { name: None };
+            let response = self.connect(broker).call(&DESCRIBE, 0, &request).await;
+            let Ok(DescribeMirrorsResponse { reports, .. }) = response else { continue };
+            let mut reports: BTreeMap<String, BrokerReport> =
+                serde_json::from_slice(&reports).expect("a report");
+            let Some(report) = reports.remove(MIRROR) else { continue };
+            match &mut status {
+                Some(status) => status.add(report.partitions, report.agent),
+                None => status = Some(MirrorStatus::new(MIRROR.into(), report)),
+            }
+        }
+        status
+    }
+
+    async fn play_agent(self, settings: &[(&str, &str)]) {
+        let mut drain = DrainWatch::default();
+        loop {
+            sim::sleep(ROUND).await;
+            let Some(status) = self.status().await else { continue };
+            let mut changes = [plan::finish_sealed(&status), plan::save_progress(&status)].concat();
+            match self.source.describe(settings).filter(|_| !status.mirror.is_paused) {
+                Some(topic) if plan::must_follow(&status, &topic) => {
+                    let cluster_id = self.source.cluster_id.borrow().clone();
+                    changes.push(MirrorChange::Follow { cluster_id, topic });
+                }
+                Some(_) if status.is_draining() => changes.extend(self.seal(&mut drain, &status)),
+                Some(_) | None => drain = DrainWatch::default(),
+            }
+            for change in changes {
+                self.try_change(&change).await;
+            }
+        }
+    }
+
+    fn seal(&self, drain: &mut DrainWatch, status: &MirrorStatus) -> Option<MirrorChange> {
+        let ends = self.source.partitions().map(|index| self.source.log(index).end).collect();
+        let position = SourcePosition { ends: [(TOPIC.into(), ends)].into(), offsets_digest: 0 };
+        match drain.judge(sim::elapsed().as_millis() as i64, status, position, Vec::new()) {
+            DrainVerdict::Complete(seal) => Some(seal),
+            DrainVerdict::Waiting(_) => None,
+        }
+    }
+
+    /// Waits until the status passes the `test`, which `what` describes.
+    async fn await_status(&self, what: &str, test: impl Fn(&MirrorStatus) -> bool) -> MirrorStatus {
+        let began = sim::elapsed();
+        loop {
+            let status = self.status().await;
+            match status {
+                Some(status) if status.topics.contains_key(TOPIC) && test(&status) => {
+                    return status;
+                }
+                _ => assert!(sim::elapsed() < began + WAIT_MAX, "{what} fails: {status:#?}"),
+            }
+            sim::sleep(ROUND).await;
+        }
+    }
+
+    /// Waits until the copy ends where the source does, and the metadata knows that it has begun.
+    async fn await_copy(&self) {
+        let is_complete = |status: &MirrorStatus| {
+            let topic = &status.topics[TOPIC];
+            topic.entry.state.begun == self.source.partitions().end
+                && topic.all_report(|report| {
+                    report.is_attached && report.end == self.source.log(report.partition).end
+                })
+        };
+        self.await_status("the copy", is_complete).await;
+    }
+
+    /// Waits until a partition has stopped, with this `text` in its reason.
+    async fn await_problem(&self, text: &str) {
+        self.await_status(text, |status| status.problems().concat().contains(text)).await;
+    }
+
+    async fn await_promotion(&self) {
+        self.story.wait_until("the promotion", || self.phase() == Some(TopicPhase::Promoted)).await;
+    }
+
+    /// Fetches from a partition's leader, if it has one that answers.
+    async fn fetch(&self, index: i32, offset: i64) -> Option<PartitionData> {
+        let leader @ 0.. = self.story.partitions(TOPIC)[index as usize].leader else { return None };
+        let request = requests::fetch(TOPIC, [(index, offset)], 1 << 20);
+        let response = self.connect(leader).call::<FetchResponse>(&fetch::API, 12, &request).await;
+        response.ok()?.responses.pop()?.partitions.pop()
+    }
+
+    /// The batches that a consumer gets from the start of a partition, if its leader answers.
+    async fn try_read(&self, index: i32) -> Option<Vec<Vec<u8>>> {
+        let report = self.status().await?.topics.remove(TOPIC)?.partitions.remove(index as usize);
+        let mut offset = report.map_or(0, |report| report.start);
+        let mut batches = Vec::new();
+        loop {
+            let data = self.fetch(index, offset).await.filter(|data| data.error_code.is_none())?;
+            let mut bytes = data.records.as_deref().unwrap_or_default();
+            if bytes.is_empty() && offset >= data.high_watermark {
+                return Some(batches);
+            }
+            while let Ok((batch, rest)) = Batch::parse(bytes) {
+                batches.push(bytes[..batch.header().size()].to_vec());
+                offset = batch.header().next_offset();
+                bytes = rest;
+            }
+            sim::sleep(POLL).await;
+        }
+    }
+
+    /// The batches in the files of a partition, once all three replicas have the same.
+    async fn stored(&self, index: i32) -> Vec<Vec<u8>> {
+        let name = format!("{TOPIC}-{index}");
+        let of_broker = |id| {
+            let log = read_log(self.story.broker(id), &name, 0);
+            Vec::from_iter(log.into_values().map(|(_, bytes)| bytes))
+        };
+        let are_equal = || of_broker(1) == of_broker(2) && of_broker(2) == of_broker(3);
+        self.story.wait_until("all replicas have the same bytes", are_equal).await;
+        of_broker(1)
+    }
+
+    /// Asserts that the first partition has the source's present batches, and no others.
+    async fn assert_equal(&self) {
+        let copy = self.stored(0).await;
+        let log = self.source.log(0);
+        let headers = Vec::from_iter(copy.iter().map(|batch| header_of(batch).base_offset));
+        assert!(copy.iter().eq(log.batches_from(0)), "the copy has the batches {headers:?}");
+    }
+}
