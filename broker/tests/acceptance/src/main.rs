@@ -21,6 +21,7 @@
 //! | `record` | runs a proxy that saves clients' frames as seeds for the fuzz targets |
 //! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
 //! | `cluster` | runs Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
+//! | `mirror` | mirrors Kafka 2.8, 3.9 and 4.4 under faults, and beside MirrorMaker 2 |
 //! | `tier` | runs tiered storage against a real S3 server, and compares it with Apache Kafka's |
 //! | `queues` | runs share groups and streams groups with real clients, beside Apache Kafka |
 //! | `registry` | runs the schema registry with Confluent's clients, under faults, and at scale |
@@ -49,6 +50,7 @@ mod hostile;
 mod kcat;
 mod large_machine;
 mod loadgen;
+mod mirror;
 mod oracle;
 mod power_cuts;
 mod prober;
@@ -100,6 +102,8 @@ enum Suite {
     /// Ringlog and Apache brokers in one cluster, under Apache Kafka's controllers
     #[command(subcommand)]
     Cluster(cluster::Experiment),
+    /// Mirror Apache Kafka: equal records, a cut-over, faults on both sides, and speed (needs root)
+    Mirror(mirror::Arguments),
     /// Tiered storage with a real S3 server: a small disk, faults, a restore, Kafka's answers
     Tier(tier::Arguments),
     /// Share groups and streams groups: Kafka's answers, a mixed cluster, kills and speed
@@ -153,6 +157,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::PowerCuts(arguments) => power_cuts::run(&workspace, &arguments),
         Suite::Clients(arguments) => clients::run(&workspace, &arguments),
         Suite::Cluster(experiment) => cluster::run(&workspace, &experiment),
+        Suite::Mirror(arguments) => mirror::run(&workspace, &arguments),
         Suite::Tier(arguments) => tier::run(&workspace, &arguments),
         Suite::Queues(arguments) => queues::run(&workspace, &arguments),
         Suite::Registry(part) => registry::run(&workspace, &part),

@@ -16,6 +16,8 @@ use crate::{Failure, TemporaryFolder};
 
 /// The version that Ringlog is compared with.
 pub const VERSION: &str = "4.4.0";
+/// The version of MirrorMaker 2 that the example `mirror-maker` has too.
+const MIRROR_MAKER_VERSION: &str = "4.3.1";
 const SCALA_VERSION: &str = "2.13";
 const SLF4J_VERSION: &str = "1.7.36";
 /// Any valid id will do; a fixed one keeps runs alike.
@@ -61,17 +63,32 @@ impl Kafka {
 
     /// Like [`Kafka::fetch`], for any version in Maven Central.
     pub fn fetch_version(workspace: &Workspace, version: &str) -> Result<Self, Failure> {
-        let libraries = workspace.cache().join(format!("kafka-{version}"));
+        let broker = format!("kafka_{SCALA_VERSION}");
+        Self::fetch_jars(workspace, "kafka", version, &[&broker, "kafka-tools"])
+    }
+
+    /// Like [`Kafka::fetch`], but for the jars of MirrorMaker 2 in place of the broker's.
+    pub fn fetch_mirror_maker(workspace: &Workspace) -> Result<Self, Failure> {
+        Self::fetch_jars(workspace, "mirror-maker", MIRROR_MAKER_VERSION, &["connect-mirror"])
+    }
+
+    fn fetch_jars(
+        workspace: &Workspace,
+        name: &str,
+        version: &str,
+        artifacts: &[&str],
+    ) -> Result<Self, Failure> {
+        let libraries = workspace.cache().join(format!("{name}-{version}"));
         // Another run may be fetching them.
         fs::create_dir_all(workspace.cache())?;
         let lock = fs::File::create(workspace.cache().join("kafka.lock"))?;
         lock.lock()?;
         if !libraries.is_dir() {
-            eprintln!("fetching Apache Kafka {version} with Maven ...");
-            let unfinished = workspace.cache().join(format!("kafka-{version}.unfinished"));
+            eprintln!("fetching {name} {version} with Maven ...");
+            let unfinished = workspace.cache().join(format!("{name}-{version}.unfinished"));
             fs::create_dir_all(&unfinished)?;
             let folder = TemporaryFolder::empty();
-            folder.write("pom.xml", pom_text(version));
+            folder.write("pom.xml", pom_text(version, artifacts));
             let mut command = Command::new("mvn");
             command.env("MAVEN_OPTS", maven_options()).current_dir(folder.path()).args([
                 "--batch-mode",
@@ -243,19 +260,18 @@ fn maven_options() -> String {
     format!("-XX:TieredStopAtLevel=1 -XX:+UseSerialGC {own}")
 }
 
-fn pom_text(version: &str) -> String {
+fn pom_text(version: &str, artifacts: &[&str]) -> String {
     let dependency = |group: &str, artifact: &str, version: &str| {
         format!(
             "<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId>\
              <version>{version}</version></dependency>\n"
         )
     };
-    let group = "org.apache.kafka";
-    let dependencies = [
-        dependency(group, &format!("kafka_{SCALA_VERSION}"), version),
-        dependency(group, "kafka-tools", version),
-        dependency("org.slf4j", "slf4j-simple", SLF4J_VERSION),
-    ];
+    let mut dependencies = Vec::new();
+    for artifact in artifacts {
+        dependencies.push(dependency("org.apache.kafka", artifact, version));
+    }
+    dependencies.push(dependency("org.slf4j", "slf4j-simple", SLF4J_VERSION));
     format!(
         "<project><modelVersion>4.0.0</modelVersion>\n\
          <groupId>ringlog</groupId><artifactId>peers</artifactId><version>1</version>\n\

@@ -115,6 +115,11 @@ pub fn year(workspace: &Workspace, kafka: &Kafka) -> Result<Vec<String>, Failure
     Ok([installer.with_kafka_jars("year", "Year")?, python].concat())
 }
 
+/// Brings the Java program of `mirror` up to date, and returns its command.
+pub fn mirror(workspace: &Workspace, kafka: &Kafka) -> Result<Vec<String>, Failure> {
+    Installer::new(workspace, kafka).with_kafka_jars("mirror", "Shop")
+}
+
 /// Brings the Java program of `schema-formats` up to date, and returns its command.
 pub fn schema_formats(workspace: &Workspace) -> Result<Vec<String>, Failure> {
     let class_path = Installer::new(workspace, &Kafka::absent()).compiled("schema-formats")?;

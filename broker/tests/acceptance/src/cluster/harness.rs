@@ -65,7 +65,7 @@ const APACHE_SETTINGS: [&str; 4] = [
     "initial.broker.registration.timeout.ms=120000",
 ];
 /// JVM options for a quick start and a small memory footprint.
-const SMALL_JVM: &str = "java -Xms128m -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
+pub const SMALL_JVM: &str = "java -Xms128m -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
     -XX:-UsePerfData -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote";
 const JVM_LOGGING: [&str; 3] =
     ["defaultLogLevel=warn", "showDateTime=true", "dateTimeFormat=HH:mm:ss.SSS"];
