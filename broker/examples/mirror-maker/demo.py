@@ -4,10 +4,10 @@ import json
 import random
 import re
 
+from apache_kafka import start_kafka
 from confluent_kafka import Producer
 from helpers import (BOOTSTRAP, PREFIX, Failure, check, log_of, ringlog, running, start_broker,
                      start_java, start_python, stop, wait_for)
-from kafka import start_kafka
 
 TOPIC = PREFIX + "orders"
 LOGS = PREFIX + "logs"
@@ -69,8 +69,8 @@ def wait_for_more(program):
 
 
 def start_clients(server, first):
-    start_python("producer", "producer.py", server, TOPIC, first)
-    start_python("consumer", "consumer.py", server, TOPIC, GROUP)
+    start_python("producer", "../mirror/producer.py", server, TOPIC, first)
+    start_python("consumer", "../mirror/consumer.py", server, TOPIC, GROUP)
     wait_for_more("consumer")
 
 
