@@ -135,6 +135,12 @@ fn exit_with_usage(error: &clap::Error) -> ! {
         eprintln!("ringlog: --{long}: {advice}");
         std::process::exit(error.exit_code());
     }
+    // `kafka-server-start.sh` takes its file without a flag.
+    let word = context(ContextKind::InvalidSubcommand);
+    if word.ends_with(".properties") {
+        eprintln!("ringlog: to start a broker with this file, run `ringlog --config {word}`");
+        std::process::exit(error.exit_code());
+    }
     error.exit()
 }
 

@@ -150,11 +150,15 @@ pub(crate) fn resolve(
     }
     let Some(roles) = &roles else { return without_roles(sources, lists, report) };
     if lists.is_empty() {
-        let why = format!("a broker needs its controllers. Set {BOOTSTRAP} or {VOTERS}");
+        let why =
+            format!("a broker needs its controllers. Give --join, or set {BOOTSTRAP} or {VOTERS}");
         report.problem(&roles.origin, why);
     }
     if node_id.is_none() {
-        report.problem(&roles.origin, "a broker needs an id of its own. Set node.id");
+        report.problem(
+            &roles.origin,
+            "a broker needs an id of its own. Give --node-id, or set node.id",
+        );
     }
     for (controllers, given) in &lists {
         if let Some(id) = node_id.filter(|id| controllers.iter().any(|it| it.id == Some(*id))) {

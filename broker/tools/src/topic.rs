@@ -65,6 +65,9 @@ pub enum TopicCommand {
         /// Do not fail if the topic does not exist
         #[arg(long)]
         if_exists: bool,
+        /// Do not ask. Without a terminal, the command never asks
+        #[arg(long)]
+        yes: bool,
     },
     /// List the groups that read a topic, with their lag
     Consumers(TopicName),
@@ -163,7 +166,13 @@ pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
         TopicCommand::Delete { topics, .. } if topics.get().is_empty() => {
             Err(Error::invalid("name the topics to delete"))
         }
-        TopicCommand::Delete { topics, if_exists } => {
+        TopicCommand::Delete { topics, if_exists, yes } => {
+            // Scripts have always been able to delete a topic without --yes, as with Kafka's tool.
+            let is_yes = *yes || !std::io::IsTerminal::is_terminal(&std::io::stdin());
+            let question = format!("Delete {} with all records?", topics.get().join(", "));
+            if !is_confirmed(&question, is_yes) {
+                return Ok(());
+            }
             each(&topics.get(), |name| delete(admin, name, *if_exists, &mut tell))
         }
         TopicCommand::Consumers(topic) => {
