@@ -6,13 +6,14 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 
 use self::metrics::ComparisonVerdict;
-use self::plan::{Configuration, TargetBroker};
+use self::plan::Configuration;
 use self::results::{BenchmarkRound, ComparisonResults, SearchRow};
-use self::spread::{ROUNDS_DEFAULT, ROUNDS_MIN};
+use self::spread::{ROUNDS_MIN, TIME_FACTOR_MAX};
 use crate::error::Error;
 use crate::measure::hdr_log::{self, LoggedHistograms};
 use crate::options::{CpuList, RunOptions, SearchOptions, parse_cpus, parse_pair, parse_seconds};
@@ -34,6 +35,7 @@ pub mod self_test;
 mod spread;
 pub mod tls;
 mod trial;
+mod verdicts;
 
 /// The options of a comparison.
 #[derive(Debug, Default, Args)]
@@ -65,18 +67,21 @@ pub struct CompareArguments {
     #[arg(long, value_delimiter = ',', value_name = "LIST", conflicts_with = "rate")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     percent: Vec<u16>,
-    /// How long each run measures, such as 10s or 5m [default: the workload's, or 40s]
+    /// How long each run measures, such as 10s or 5m [default: as for `run`]
     #[arg(long, value_name = "TIME")]
     duration: Option<String>,
     /// Exit with code 4 if a configuration is worse than the first in any figure, and with code 3
     /// if the rounds do not allow a verdict on the rate or the p99
     #[arg(long)]
     fail_if_worse: bool,
-    /// How often each configuration runs. A verdict takes at least 3 rounds, and more make the
-    /// intervals narrower
-    #[arg(long, default_value_t = ROUNDS_DEFAULT)]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
-    rounds: u16,
+    /// How often each configuration runs. A verdict takes at least 5 rounds [default: 5, and then
+    /// more until the rate or the p99 has a verdict]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: Option<u16>,
+    /// Begin no further round of a workload at one rate after this time. If the main figures are
+    /// still undecided, the exit code is 3 [default: 6 times as long as the first 5 rounds]
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds, conflicts_with = "rounds")]
+    decide_within: Option<f64>,
     /// Load each running broker for at least this long before a workload's first round, and then
     /// until it has stopped getting faster. A JVM needs that
     #[arg(long, default_value_t = 0.0, value_name = "TIME", value_parser = parse_seconds)]
@@ -102,13 +107,18 @@ pub struct CompareArguments {
     #[arg(long, value_name = "LABEL=FILE", value_parser = parse_pair, num_args = 1..)]
     #[arg(conflicts_with_all = ["workloads", "vary", "with", "nodes", "rate", "percent"])]
     #[arg(conflicts_with_all = ["duration", "rounds", "prewarm", "broker_cpus", "load_cpus"])]
-    #[arg(conflicts_with = "p99_goal")]
+    #[arg(conflicts_with_all = ["p99_goal", "decide_within"])]
     log: Vec<(String, String)>,
 }
 
 impl CompareArguments {
     fn has_search(&self) -> bool {
         self.search.p99_goal.is_some()
+    }
+
+    /// The rounds that each case gets in any event.
+    fn first_rounds(&self) -> usize {
+        self.rounds.map_or(ROUNDS_MIN, usize::from)
     }
 
     /// The value of `--percent`.
@@ -126,10 +136,15 @@ pub fn run(arguments: &CompareArguments) -> Result<RunSummary, Error> {
     if let Some((key, _)) = arguments.vary.iter().find(|(_, values)| !values.contains(',')) {
         return Err(Error::Usage(format!("--vary {key}: give two or more values, or use --with")));
     }
+    let is_pair = |name: &&String| name.contains('=') && !Path::new(name).exists();
+    if let Some(pair) = arguments.workloads.iter().find(is_pair) {
+        let option = if pair.contains(',') { "--vary" } else { "--with" };
+        return Err(Error::Usage(format!("{pair} is no workload. Did you mean {option} {pair}?")));
+    }
     let has_two_sides = !arguments.log.is_empty()
         || arguments.extend
         || arguments.vary.iter().any(|(key, _)| key != "rate");
-    if arguments.fail_if_worse && (usize::from(arguments.rounds) < ROUNDS_MIN || !has_two_sides) {
+    if arguments.fail_if_worse && (arguments.first_rounds() < ROUNDS_MIN || !has_two_sides) {
         let text = format!("--fail-if-worse needs --vary and at least {ROUNDS_MIN} rounds");
         return Err(Error::Usage(text));
     }
@@ -150,7 +165,7 @@ pub fn run(arguments: &CompareArguments) -> Result<RunSummary, Error> {
         }
         chosen => create_folder(chosen.as_deref())?,
     };
-    Comparison { arguments, configurations: &configurations, folder, results }.finish()
+    Comparison::new(arguments, &configurations, folder, results).finish()
 }
 
 /// Makes the page in `folder` again from its `results.json`.
@@ -243,9 +258,20 @@ struct Comparison<'a> {
     configurations: &'a [Configuration],
     folder: PathBuf,
     results: ComparisonResults,
+    /// Whether a case has used up its time without a verdict.
+    is_out_of_time: bool,
 }
 
 impl<'a> Comparison<'a> {
+    fn new(
+        arguments: &'a CompareArguments,
+        configurations: &'a [Configuration],
+        folder: PathBuf,
+        results: ComparisonResults,
+    ) -> Self {
+        Comparison { arguments, configurations, folder, results, is_out_of_time: false }
+    }
+
     /// Makes all runs, and writes the page.
     fn finish(&mut self) -> Result<RunSummary, Error> {
         self.results.commands.push(page::command());
@@ -254,7 +280,7 @@ impl<'a> Comparison<'a> {
         }
         let path = self.write_page()?;
         let details = page::text(&self.results);
-        let overview = page::overview(&self.results).unwrap_or_default();
+        let overview = verdicts::text(&self.results);
         let highest = highest_rates::overview(&self.results);
         let text = format!("{details}\n{overview}{highest}The page is {}", path.display());
         Ok(RunSummary { text, status: self.status() })
@@ -279,7 +305,7 @@ impl<'a> Comparison<'a> {
             RunStatus::Failed
         } else if self.arguments.fail_if_worse && is_worse {
             RunStatus::Worse
-        } else if self.arguments.fail_if_worse && !is_judged || lacks_rate {
+        } else if self.arguments.fail_if_worse && !is_judged || lacks_rate || self.is_out_of_time {
             RunStatus::Missed
         } else {
             RunStatus::Success
@@ -319,6 +345,9 @@ impl<'a> Comparison<'a> {
             if let Some(rate) = self.results.row(workload, 0, &configuration.label).sustained_rate()
             {
                 let search = RateSearch::new(&options, rate);
+                if running.is_empty() {
+                    say!("{workload}, search: {}", search.disk_space());
+                }
                 running.push_back((configuration, options, search));
             }
         }
@@ -340,7 +369,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Runs all rounds of one workload at one rate. A configuration that fails gets no more rounds.
+    /// Runs all rounds of one workload at one rate.
     fn measure_case(
         &mut self,
         workload: &str,
@@ -348,38 +377,125 @@ impl<'a> Comparison<'a> {
         is_first: bool,
     ) -> Result<(), Error> {
         let mut order = self.configurations_of(workload);
-        for round in 1..=self.arguments.rounds {
-            for configuration in order.iter().take_while(|_| !interrupt::was_asked()) {
-                let options = configuration.options(rate)?;
-                let label = &configuration.label;
-                let rate = options.producing.rate;
-                if self.results.row(workload, rate, label).failure.is_some() {
-                    continue;
-                }
-                let title = results::title(workload, rate);
-                say!("{title}, round {round} of {}: {label}", self.arguments.rounds);
-                let measured = self.measure(configuration, options, is_first && round == 1);
-                let row = self.results.row(workload, rate, label);
-                row.warnings.extend(configuration.warnings.clone());
-                match measured {
-                    Ok(round) => row.add(round),
-                    Err(_) if interrupt::was_asked() => {}
-                    Err(error) => row.failure = Some(error.to_string()),
-                }
-                let rates: Vec<f64> = row.rounds.iter().map(BenchmarkRound::rate).collect();
-                let stays_up = matches!(configuration.broker, TargetBroker::Running(_));
-                if stays_up && round == self.arguments.rounds && prewarm::kept_rising(&rates) {
-                    row.warnings
-                        .insert("The rate rose in each round. Try a longer --prewarm.".into());
-                }
-                if let Some(failure) = &row.failure {
-                    say!("  failed: {failure}");
-                }
-                self.write_page()?;
-            }
-            // This way, a machine that gets slower or faster affects all configurations alike.
-            order.reverse();
+        let Some(first) = order.first().filter(|_| !interrupt::was_asked()) else { return Ok(()) };
+        let options = first.options(rate)?;
+        let case = (workload, options.producing.rate);
+        let title = results::title(case.0, case.1);
+        if let Some(space) = options.disk_space() {
+            say!("{title}: {space}");
         }
+        // A warm-up happens only once, so it must not count as the time of a round.
+        for configuration in order.iter().filter(|_| is_first) {
+            self.prewarm(configuration, rate)?;
+        }
+        let began = Instant::now();
+        let first_rounds = self.arguments.first_rounds();
+        for round in 1..=first_rounds {
+            let name = format!("{title}, round {round} of {first_rounds}");
+            self.measure_round(&mut order, rate, &name)?;
+        }
+        self.warn_of_rising_rates(&order, case);
+
+        let default_limit = began.elapsed() * TIME_FACTOR_MAX;
+        let limit = self.arguments.decide_within.map_or(default_limit, Duration::from_secs_f64);
+        let mut rounds = first_rounds;
+        while self.needs_more_rounds(case) {
+            let Some(left) = limit.checked_sub(began.elapsed()) else {
+                self.give_up(&order, case, rounds);
+                break;
+            };
+            rounds += 1;
+            let left = humantime::format_duration(Duration::from_secs(left.as_secs()));
+            let name =
+                format!("{title}, further round {rounds} for a verdict (at most {left} left)");
+            self.measure_round(&mut order, rate, &name)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the case of this workload and rate gets another round, if there is time.
+    fn needs_more_rounds(&self, (workload, rate): (&str, u64)) -> bool {
+        // A search takes the place of the verdict on full load.
+        let is_judged = rate > 0 || !self.arguments.has_search();
+        let mut cases = self.results.cases.iter();
+        let case = cases.find(|case| case.workload == workload && case.rate == rate);
+        self.arguments.rounds.is_none()
+            && is_judged
+            && !interrupt::was_asked()
+            && case.is_some_and(metrics::is_undecided)
+    }
+
+    fn give_up(&mut self, order: &[&Configuration], (workload, rate): (&str, u64), rounds: usize) {
+        self.is_out_of_time = true;
+        let warning = format!(
+            "The time was used up after {rounds} rounds, without a verdict. Give a longer \
+             --decide-within, or use a quieter machine."
+        );
+        for configuration in order {
+            self.results.row(workload, rate, &configuration.label).warnings.insert(warning.clone());
+        }
+    }
+
+    fn warn_of_rising_rates(&mut self, order: &[&Configuration], (workload, rate): (&str, u64)) {
+        for configuration in order.iter().filter(|configuration| configuration.stays_up()) {
+            let row = self.results.row(workload, rate, &configuration.label);
+            if prewarm::kept_rising(&Vec::from_iter(row.rounds.iter().map(BenchmarkRound::rate))) {
+                row.warnings.insert("The rate rose in each round. Try a longer --prewarm.".into());
+            }
+        }
+    }
+
+    /// Warms a running broker up, if that was asked for.
+    fn prewarm(&mut self, configuration: &Configuration, rate: Option<&str>) -> Result<(), Error> {
+        let mut options = configuration.options(rate)?;
+        // The rows get their order here.
+        let Configuration { workload, label, .. } = configuration;
+        let row = self.results.row(workload, options.producing.rate, label);
+        if !configuration.stays_up() || self.arguments.prewarm == 0.0 || interrupt::was_asked() {
+            return Ok(());
+        }
+        configuration.start(&mut options)?;
+        match prewarm::warm_up(&options, self.arguments.prewarm) {
+            Ok(true) => {}
+            Ok(false) => {
+                row.warnings.insert("The broker was still getting faster after --prewarm.".into());
+            }
+            Err(_) if interrupt::was_asked() => {}
+            Err(error) => row.failure = Some(error.to_string()),
+        }
+        Ok(())
+    }
+
+    /// Runs each configuration once. One that has failed gets no more rounds.
+    fn measure_round(
+        &mut self,
+        order: &mut [&Configuration],
+        rate: Option<&str>,
+        name: &str,
+    ) -> Result<(), Error> {
+        for configuration in order.iter().take_while(|_| !interrupt::was_asked()) {
+            let Configuration { workload, label, .. } = configuration;
+            let options = configuration.options(rate)?;
+            let rate = options.producing.rate;
+            if self.results.row(workload, rate, label).failure.is_some() {
+                continue;
+            }
+            say!("{name}: {label}");
+            let measured = self.measure(configuration, options);
+            let row = self.results.row(workload, rate, label);
+            row.warnings.extend(configuration.warnings.clone());
+            match measured {
+                Ok(round) => row.add(round),
+                Err(_) if interrupt::was_asked() => {}
+                Err(error) => row.failure = Some(error.to_string()),
+            }
+            if let Some(failure) = &row.failure {
+                say!("  failed: {failure}");
+            }
+            self.write_page()?;
+        }
+        // This way, a machine that gets slower or faster affects all configurations alike.
+        order.reverse();
         Ok(())
     }
 
@@ -387,22 +503,11 @@ impl<'a> Comparison<'a> {
         &mut self,
         configuration: &Configuration,
         mut options: RunOptions,
-        is_first: bool,
     ) -> Result<BenchmarkRound, Error> {
         self.results.runs += 1;
         let name = format!("{:03}-{}", self.results.runs, configuration.label);
         let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
         let mut nodes = configuration.start(&mut options)?;
-        if nodes.is_none() && is_first && self.arguments.prewarm > 0.0 {
-            let row = self.results.row(
-                &configuration.workload,
-                options.producing.rate,
-                &configuration.label,
-            );
-            if !prewarm::warm_up(&options, self.arguments.prewarm)? {
-                row.warnings.insert("The broker was still getting faster after --prewarm.".into());
-            }
-        }
         let path = self.folder.join(format!("{name:.100}.hlog"));
         let report = crate::run::run(&RunOptions { hdr_log: Some(path.clone()), ..options });
         let exit = nodes.as_mut().and_then(|nodes| nodes.check_running().err());

@@ -15,7 +15,7 @@ use ringlog_loadgen::{Error, compare, run, search};
 /// Generates load for a Kafka-compatible broker, measures latency, and verifies what it reads.
 ///
 /// The exit code is 1 if the run or a check failed, 2 if the options are invalid, 3 if the
-/// broker did not keep up with --rate, a search found no rate or --fail-if-worse has no verdict,
+/// broker did not keep up with --rate, a search found no rate or a comparison has no verdict,
 /// and 4 if --fail-if-worse found a regression.
 #[derive(Parser)]
 #[command(name = "ringlog-loadgen", version = VERSION)]
@@ -100,6 +100,9 @@ fn measure(defaults: &[&str]) -> Result<RunSummary, Error> {
             "For {shards} shards, the workload has grown to --partitions {partitions} --producers \
              {producers} --consumers {consumers}. Give another broker the same."
         );
+    }
+    if let Some(space) = sized.disk_space().filter(|_| !options.json) {
+        eprintln!("{space}");
     }
     if is_search {
         return search::command::run(&sized);

@@ -20,6 +20,10 @@ use crate::verify::stamp::STAMP_BYTES;
 /// The default length of a run, in seconds. Linux writes its page cache back after 30 s, and a
 /// shorter run does not see what that costs.
 pub const DURATION_DEFAULT: f64 = 40.0;
+/// The same at a fixed rate, where the latencies count. It includes a broker's work of each minute.
+const DURATION_AT_RATE: f64 = 70.0;
+/// What a batch of one message adds to that message, in bytes.
+const BATCH_OVERHEAD_BYTES: u64 = 80;
 /// The most producers, and the most consumers. A stamp has 16 bits for its producer's number.
 const CLIENTS_MAX: usize = 20_000;
 /// Brokers remember this many batches of an idempotent producer in each partition.
@@ -87,7 +91,7 @@ pub struct RunOptions {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = BoolishValueParser::new())]
     pub tls: Option<bool>,
-    /// How long to measure, after the warm-up, such as 10s or 5m [default: 40s]
+    /// How long to measure, after the warm-up, such as 10s or 5m [default: 40s, or 70s with a rate]
     #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub duration: Option<f64>,
     /// Stop after this many messages, including those of the warm-up
@@ -147,6 +151,20 @@ pub struct RunOptions {
     /// The consumers.
     #[command(flatten, next_help_heading = "Consumers")]
     pub consuming: ConsumerOptions,
+}
+
+fn size_in_words(bytes: f64) -> String {
+    if bytes < 1e9 {
+        format!("{} MB", (bytes / 1e6).ceil())
+    } else {
+        format!("{:.1} GB", bytes / 1e9)
+    }
+}
+
+/// Says how much disk space a run of so many `seconds` needs, if the broker decides the rate.
+pub(crate) fn space_at_unknown_rate(seconds: f64) -> String {
+    let size = size_in_words(100e6 * seconds);
+    format!("Each replica needs {size} of disk space in a run, for each 100 MB/s that it takes.")
 }
 
 /// The options of a [search](crate::search).
@@ -400,7 +418,8 @@ impl RunOptions {
     pub fn seconds(&self) -> Option<f64> {
         let ConsumerOptions { repeat, from, .. } = self.consuming;
         let is_endless = self.has_producers() || repeat || from == Some(StartPosition::Latest);
-        self.duration.or((is_endless && self.messages.is_none()).then_some(DURATION_DEFAULT))
+        let default = if self.producing.rate > 0 { DURATION_AT_RATE } else { DURATION_DEFAULT };
+        self.duration.or((is_endless && self.messages.is_none()).then_some(default))
     }
 
     /// The most messages that the producers make, including the warm-up, if that is known.
@@ -410,6 +429,18 @@ impl RunOptions {
             rate => self.seconds().map(|it| ((self.warmup + it) * rate as f64).round() as u64),
         };
         scheduled.into_iter().chain(self.messages).min()
+    }
+
+    /// Says how much disk space the run needs, unless it writes nothing.
+    pub fn disk_space(&self) -> Option<String> {
+        let messages = if self.has_producers() { self.messages_max() } else { Some(0) };
+        let Some(messages) = messages else {
+            return Some(space_at_unknown_rate(self.warmup + self.seconds()?));
+        };
+        let message_bytes = self.producing.message_bytes as u64 + BATCH_OVERHEAD_BYTES;
+        let bytes = messages as f64 * message_bytes as f64 + self.consuming.backlog as f64;
+        let size = size_in_words(bytes);
+        (bytes > 0.0).then(|| format!("Each replica needs up to {size} of disk space in a run."))
     }
 
     /// Checks that the values are in their ranges and make sense together.

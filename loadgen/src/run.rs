@@ -300,6 +300,12 @@ fn read_back(options: &RunOptions, cluster: &Cluster, probe: &UsageProbe, report
     let cpus = probe.cpus();
     if !cpus.is_empty() {
         report.settings.set("broker CPUs", cpus.len());
+        // These decide when Linux writes the page cache back, and so shape Kafka's tail latency.
+        for name in ["dirty_background_bytes", "dirty_expire_centisecs"] {
+            if let Ok(value) = std::fs::read_to_string(format!("/proc/sys/vm/{name}")) {
+                report.settings.set(&format!("vm.{name}"), value.trim());
+            }
+        }
     }
     if let shards @ 1.. = probe.shards() {
         report.settings.set("shards of all nodes", shards);

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::interrupt;
 use crate::measure::collector::WINDOWS_PER_RUN;
 use crate::measure::summary::BUSY_MACHINE;
-use crate::options::{Acks, RunOptions};
+use crate::options::{Acks, RunOptions, space_at_unknown_rate};
 use crate::report::{RunReport, grouped};
 
 mod attempt;
@@ -143,6 +143,22 @@ impl RateSearch {
         let candidate = self.candidate().unwrap_or(0);
         let higher = self.attempts.iter().map(|it| it.rate).filter(|rate| *rate > candidate);
         higher.filter_map(|rate| Some((rate, self.miss_at(rate)?))).min_by_key(|(rate, _)| *rate)
+    }
+
+    /// The rate and the p99 in milliseconds of the runs that have met the goal, and of the lowest
+    /// that has had a higher p99. The other misses were cut short after different times, so their
+    /// p99s cannot be compared.
+    pub fn curve(&self) -> impl Iterator<Item = (u64, f64)> {
+        let lowest_miss = self.lowest_miss().filter(|(_, miss)| *miss == RateMissReason::Latency);
+        let shown = self.attempts.iter().filter(move |attempt| {
+            attempt.miss.is_none() || attempt.miss.map(|miss| (attempt.rate, miss)) == lowest_miss
+        });
+        shown.map(|attempt| (attempt.rate, attempt.p99_ms))
+    }
+
+    /// Says how much disk space a run of the search needs.
+    pub fn disk_space(&self) -> String {
+        space_at_unknown_rate(self.run_seconds)
     }
 
     /// What the search does next, or how it has ended.

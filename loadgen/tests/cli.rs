@@ -91,6 +91,8 @@ fn the_exit_code_says_what_happened() {
         ("compare --with broker=HERE --p99-goal 1s --rate 1k", 2, "give no rate"),
         ("compare --with broker=HERE --vary data-dir=a,b", 2, "does not get --data-dir=a"),
         ("compare --with broker=HERE --fail-if-worse", 2, "needs --vary"),
+        ("compare durability=written,synced", 2, "Did you mean --vary durability=written,synced?"),
+        ("run --rate 1k --duration 1 --warmup 0", 0, "needs up to 2 MB of disk space"),
         ("consume", 2, "give the --topic"),
         ("compare --with broker=HERE --vary topic=a,b", 2, "its own topics"),
         ("compare --with broker=HERE --vary acks=1,2", 2, "invalid value '2'"),
@@ -123,8 +125,8 @@ fn the_report_of_a_comparison_has_an_overview_and_an_image_but_no_folders() {
     let read = |name| std::fs::read_to_string(site.1.path().join("out").join(name)).unwrap();
     let report = read("README.md");
     assert_has(&report, "# a vs &lt;b&gt;: sticky at full load\n");
-    assert_has(&report, "Each arrow leads from a to <b>.");
-    assert_has(&report, "| sticky at full load | × ");
+    assert_has(&report, "| <b> is ");
+    assert_has(&report, "| not judged |");
     assert_has(&report, "--with messages=64 --rounds 1\n");
     let image = read("latency.svg");
     assert_has(&image, "■ &lt;b&gt;<");
@@ -141,7 +143,7 @@ fn a_second_comparison_extends_the_page_of_the_first() {
     let table_of_sticky = first.split("\n\n").next().unwrap();
     assert_has(table_of_sticky, "| p99, ms");
     assert_has(&second, table_of_sticky);
-    assert_has(&second, "| single at full load | × ");
+    assert_eq!(second.matches("| single at full load ").count(), 2, "figures and verdicts");
     assert!(site.1.path().join("out/004-b.hlog").exists());
 }
 
@@ -193,7 +195,12 @@ fn logs_are_rounds_unless_they_overlap_in_time() {
     let site = Site::new();
     output(site.start("run --messages 64 --hdr-log log"), 0);
     let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
-    for (name, began) in ["a1", "b1", "a2", "b2", "a3", "b3"].iter().zip([0, 1, 50, 51, 99, 98]) {
+    let files = |label: &str, machine: char| {
+        Vec::from_iter((1..=5).map(|round| format!("{label}={machine}{round}"))).join(" ")
+    };
+    for (round, machine) in (1..=5).flat_map(|round| [(round, 'a'), (round, 'b')]) {
+        let name = &format!("{machine}{round}");
+        let began = 50 * round + i32::from(machine == 'b');
         let mut log = hdr_log::HdrLog::create(&site.1.path().join(name)).unwrap();
         for it in &logged.intervals {
             log.write(&it.tag, it.second, &it.latencies);
@@ -201,17 +208,16 @@ fn logs_are_rounds_unless_they_overlap_in_time() {
         let mut report = RunReport { began: began.into(), ..logged.report.clone() };
         report.counts.seconds = 40.0;
         report.work.messages_per_second = 500.0;
-        report.settings.0.insert("inflight".into(), if *name == "b3" { "9" } else { "5" }.into());
+        report.settings.0.insert("inflight".into(), if name == "b3" { "9" } else { "5" }.into());
         log.finish(&report).unwrap();
     }
-    let line = "compare --log a=a1 a=a2 a=a3 b=b1 b=b2 b=b3 ab=a1 ab=a2 ab=a3 ab=b1 ab=b2 ab=b3";
-    let text = output(site.start(line), 0);
+    let one = &*files("a", 'a');
+    let two = &*format!("{} {}", files("ab", 'a'), files("ab", 'b'));
+    let text = output(site.start(&format!("compare --log {one} {} {two}", files("b", 'b'))), 0);
     assert_has(&text, "compared with a, b is level in rate (× 1.00, 1.00 to 1.00)");
     assert_has(&text, "compared with a, ab is better in rate (× 2.00, 2.00 to 2.00).");
     assert_eq!(text.matches("differed in inflight (5 → 5 or 9)").count(), 2, "{text}");
 
-    let one = "a=a1 a=a2 a=a3";
-    let two = "ab=a1 ab=a2 ab=a3 ab=b1 ab=b2 ab=b3";
     for (first, second, code) in [(one, two, 0), (two, one, 4), (two, "a=a1", 3)] {
         output(site.start(&format!("compare --fail-if-worse --log {first} {second}")), code);
     }
@@ -224,7 +230,8 @@ fn rounds_that_vary_too_much_get_no_verdict_and_their_own_exit_code() {
     let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
     assert_eq!(logged.report.settings.get("message-bytes"), Some("1000"));
     let mut files = String::new();
-    for (round, p99_ms) in [311, 337, 3009, 2008, 2010, 2013].into_iter().enumerate() {
+    let p99s = [311, 337, 340, 350, 3009, 2008, 2009, 2010, 2012, 2013];
+    for (round, p99_ms) in p99s.into_iter().enumerate() {
         let mut log = hdr_log::HdrLog::create(&site.1.path().join(round.to_string())).unwrap();
         let mut latencies = hdrhistogram::Histogram::new(3).unwrap();
         latencies.record(p99_ms * 1_000_000).unwrap();
@@ -232,16 +239,31 @@ fn rounds_that_vary_too_much_get_no_verdict_and_their_own_exit_code() {
         let began = 100.0 * round as f64;
         let report = RunReport { began, rate: 1000, own_delay: None, ..logged.report.clone() };
         log.finish(&report).unwrap();
-        files += &format!(" {}={round}", ["old", "new"][round / 3]);
+        files += &format!(" {}={round}", ["old", "new"][round / 5]);
     }
     let text = output(site.start(&format!("compare --fail-if-worse --output out --log{files}")), 3);
-    assert_has(&text, "More rounds are needed to judge the difference in p50 (× 2.95, ");
+    assert_has(&text, "More rounds are needed to judge the difference in p50 (× 5.91, ");
 
     let path = site.1.path().join("out/index.html");
     let page = std::fs::read(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
     output(site.start("page out"), 0);
     assert!(std::fs::read(&path).unwrap() == page, "the results make the same page again");
+}
+
+/// Runs of a few messages vary so much that two sides with one broker are nearly never level.
+#[test]
+#[ignore = "takes seconds"]
+fn a_comparison_adds_rounds_until_it_has_a_verdict_or_says_that_it_has_none() {
+    let site = Site::new();
+    let line = "compare --vary broker=a@HERE,b@HERE --warmup=0 --messages 16 --producers 1 \
+                --partitions 1 --output out";
+    let child = site.start(line).wait_with_output().unwrap();
+    let text = String::from_utf8([child.stdout, child.stderr].concat()).unwrap();
+    let is_undecided = text.lines().any(|it| it.starts_with("| rate") && it.contains("undecided"));
+    assert_eq!(child.status.code(), Some(if is_undecided { 3 } else { 0 }), "{text}");
+    assert_eq!(text.contains("The time was used up after"), is_undecided, "{text}");
+    assert!(!is_undecided || text.contains("further round 6"), "{text}");
 }
 
 #[test]

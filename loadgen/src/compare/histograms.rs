@@ -70,17 +70,18 @@ impl HistogramChart {
         })
     }
 
-    /// Draws the bars in `steps`. The origin is the plot's top left corner.
-    fn draw(&self, steps: RangeInclusive<i32>) -> String {
+    /// Draws the bars in `steps`, `width` pixels wide. The origin is the plot's top left corner.
+    fn draw(&self, steps: RangeInclusive<i32>, width: f64) -> String {
         let shares = self.series.iter().flat_map(|series| series.bars.values().copied());
         let percent_max = (shares.fold(0.1, f64::max) * 10.0).ceil() * 10.0;
-        let bar_width = PLOT_WIDTH / steps.clone().count() as f64;
+        let bar_width = width / steps.clone().count() as f64;
         let left_of = |step: i32| f64::from(step - steps.start()) * bar_width;
         let top_of = |percent: f64| PLOT_HEIGHT * (1.0 - percent / percent_max);
 
         let decades = steps.clone().filter(|step| step % STEPS_PER_DECADE == 0);
         let mut svg = frame(
             &self.title,
+            width,
             decades.map(|it| (left_of(it) + bar_width / 2.0, decade_name(it / STEPS_PER_DECADE))),
             [0.0, percent_max / 2.0, percent_max].map(|it| (top_of(it), format!("{it} %"))),
         );
@@ -104,13 +105,14 @@ impl HistogramChart {
 /// The title and the grid of a plot. Each line of the grid has a position in pixels and a label.
 fn frame(
     title: &str,
+    width: f64,
     columns: impl IntoIterator<Item = (f64, String)>,
     rows: impl IntoIterator<Item = (f64, String)>,
 ) -> String {
     let mut svg = format!("<text y='-12' font-weight='600'>{}</text>\n", escape(title));
     let mut grid = String::new();
     for (y, label) in rows {
-        grid += &format!("M0 {y:.1}H{PLOT_WIDTH}");
+        grid += &format!("M0 {y:.1}H{width}");
         svg += &format!("<text x='-6' y='{:.1}' text-anchor='end'>{label}</text>\n", y + 4.0);
     }
     for (x, label) in columns {
@@ -122,27 +124,39 @@ fn frame(
 }
 
 /// Draws the p99 on a logarithmic axis against the rate, or returns `None` without points. The
-/// `curves` are in the order of the colours.
-fn draw_curves(workload: &str, curves: &[LatencyCurve<'_>]) -> Option<String> {
+/// `curves` are in the order of the colours, and the plot is `width` pixels wide.
+fn draw_curves(
+    workload: &str,
+    curves: &[LatencyCurve<'_>],
+    goal_ms: Option<f64>,
+    width: f64,
+) -> Option<String> {
     let points = curves.iter().flat_map(|curve| &curve.points);
     let rate_max = points.clone().map(|(rate, _)| *rate).max()? as f64;
     let power_of = |p99_ms: f64| p99_ms.max(1e-3).log10();
-    let decades = points.map(|(_, p99_ms)| power_of(*p99_ms).floor() as i32);
+    let p99s = points.map(|(_, p99_ms)| *p99_ms).chain(goal_ms);
+    let decades = p99s.map(|p99_ms| power_of(p99_ms).floor() as i32);
     let (lowest, highest) = (decades.clone().min()?, decades.max()? + 1);
     let power = 10_f64.powf((rate_max / 5.0).log10().floor());
     let step =
         [1.0, 2.0, 5.0, 10.0].map(|it| it * power).into_iter().find(|it| it * 5.0 >= rate_max)?;
     let steps = (rate_max / step).ceil();
-    let left_of = |rate: f64| PLOT_WIDTH * rate / (steps * step);
+    let left_of = |rate: f64| width * rate / (steps * step);
     let top_of =
         |power: f64| PLOT_HEIGHT * (f64::from(highest) - power) / f64::from(highest - lowest);
 
     let rates = (0..=steps as u32).map(|it| f64::from(it) * step);
     let mut svg = frame(
         &format!("{workload}: p99 against messages a second"),
+        width,
         rates.map(|rate| (left_of(rate), number(rate))),
         (lowest..=highest).map(|decade| (top_of(decade.into()), decade_name(decade))),
     );
+    if let Some(goal_ms) = goal_ms {
+        let y = top_of(power_of(goal_ms));
+        svg += &format!("<path d='M0 {y:.1}H{width}' stroke='{GREY}' stroke-dasharray='6 4'/>\n");
+        svg += &format!("<text x='{width}' y='{:.1}' text-anchor='end'>the goal</text>\n", y - 5.0);
+    }
     for (index, curve) in curves.iter().enumerate() {
         let colour = colour(index);
         let mut line = String::new();
@@ -165,9 +179,24 @@ pub fn svg(results: &ComparisonResults) -> String {
     let histograms: Vec<_> =
         results.pictured_cases().filter_map(|case| HistogramChart::of(case, &labels)).collect();
     let steps = whole_decades(&histograms);
-    let workloads = results.workloads().into_iter();
-    let curves = workloads.filter_map(|it| draw_curves(it, &results.p99_curves(it)));
-    let charts = Vec::from_iter(curves.chain(histograms.iter().map(|it| it.draw(steps.clone()))));
+    let mut curves = Vec::new();
+    for workload in results.workloads() {
+        curves.push((workload, results.p99_curves(workload)));
+    }
+    curves.retain(|(_, curves)| !curves.is_empty());
+    // The first chart takes the columns that would otherwise stay empty in the last row.
+    let count = curves.len() + histograms.len();
+    let spare = if count > COLUMNS { count.next_multiple_of(COLUMNS) - count } else { 0 };
+    let first_width = PLOT_WIDTH + (spare * CHART_WIDTH) as f64;
+    let mut charts = Vec::new();
+    let next_width = |charts: &[String]| if charts.is_empty() { first_width } else { PLOT_WIDTH };
+    for (workload, curves) in &curves {
+        let width = next_width(&charts);
+        charts.extend(draw_curves(workload, curves, results.p99_goal(workload), width));
+    }
+    for histogram in &histograms {
+        charts.push(histogram.draw(steps.clone(), next_width(&charts)));
+    }
     let charts_top = (labels.len() + 2) * LINE_HEIGHT;
     let width = charts.len().clamp(1, COLUMNS) * CHART_WIDTH;
     let height = charts_top + charts.len().div_ceil(COLUMNS) * CHART_HEIGHT - LINE_HEIGHT;
@@ -183,8 +212,9 @@ pub fn svg(results: &ComparisonResults) -> String {
         svg += &format!("<text x='{PLOT_LEFT}' y='{y}' fill='{colour}'>■ {label}</text>\n");
     }
     for (index, chart) in charts.iter().enumerate() {
-        let x = PLOT_LEFT + index % COLUMNS * CHART_WIDTH;
-        let y = charts_top + index / COLUMNS * CHART_HEIGHT;
+        let place = if index == 0 { 0 } else { index + spare };
+        let x = PLOT_LEFT + place % COLUMNS * CHART_WIDTH;
+        let y = charts_top + place / COLUMNS * CHART_HEIGHT;
         svg += &format!("<g transform='translate({x} {y})'>\n{chart}</g>\n");
     }
     svg + "</svg>\n"
@@ -234,7 +264,7 @@ mod tests {
             title: String::new(),
             series: vec![HistogramSeries { colour: GREY, bars }],
         };
-        let svg = chart.draw(-36..=36);
+        let svg = chart.draw(-36..=36, PLOT_WIDTH);
         for expected in [
             ">80 %<",
             "x='122.5' y='178' text-anchor='middle'>100 µs<",
@@ -249,7 +279,8 @@ mod tests {
     #[test]
     fn a_point_of_a_curve_stands_at_its_rate_and_its_p99() {
         let curve = LatencyCurve { label: "a", points: vec![(20_000, 1.0), (70_000, 10.0)] };
-        let svg = draw_curves("w", &[curve]).unwrap();
+        let svg = draw_curves("w", &[curve], Some(10.0), PLOT_WIDTH).unwrap();
+        assert!(svg.contains("<path d='M0 80.0H365' stroke='#78818c' stroke-dasharray"), "{svg}");
         for expected in [">80,000<", ">100 ms<", "points='91.2,160.0 319.4,80.0 '"] {
             assert!(svg.contains(expected), "{expected} is not in {svg}");
         }

@@ -36,7 +36,7 @@ pub const RATE: MetricColumn = MetricColumn {
     kind: Some(MetricKind::Rate),
     of: |round| Some(round.rate()),
 };
-pub const VOLUME: MetricColumn = MetricColumn {
+const VOLUME: MetricColumn = MetricColumn {
     name: "volume",
     unit: "MB/s",
     kind: None,
@@ -44,9 +44,9 @@ pub const VOLUME: MetricColumn = MetricColumn {
 };
 pub const P99: MetricColumn =
     latency("p99", MetricKind::Tail, |round| round.percentile(round.tag(), 0.99));
-pub const P999: MetricColumn =
+const P999: MetricColumn =
     latency("p99.9", MetricKind::Tail, |round| round.percentile(round.tag(), 0.999));
-const END_TO_END_P99: MetricColumn =
+pub const END_TO_END_P99: MetricColumn =
     latency("end-to-end p99", MetricKind::Consuming, |round| round.percentile("end-to-end", 0.99));
 /// It counts messages, because their bytes depend on compression and on the size of the batches.
 pub const BROKER_CPU: MetricColumn = MetricColumn {
@@ -59,7 +59,7 @@ pub const BROKER_CPU: MetricColumn = MetricColumn {
     },
 };
 /// The disks cannot tell the records of several load machines apart.
-pub const WRITE_AMPLIFICATION: MetricColumn = MetricColumn {
+const WRITE_AMPLIFICATION: MetricColumn = MetricColumn {
     name: "disk bytes",
     unit: "per record byte",
     kind: Some(MetricKind::Disk),
@@ -128,7 +128,7 @@ pub const METRICS: [MetricColumn; 15] = [
 ];
 
 /// How a figure compares with that of its case's first row.
-#[derive(Clone, Copy, Default, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ComparisonVerdict {
     #[default]
@@ -148,7 +148,7 @@ pub struct TableCell {
     pub median: String,
     /// The lowest and the highest round. It is empty if they look the same.
     pub range: String,
-    /// The geometric mean of the rounds, divided by the first row's.
+    /// The median, divided by the first row's.
     pub ratio: String,
     /// Where the true ratio lies. It is empty with too few rounds.
     pub interval: String,
@@ -195,7 +195,7 @@ pub fn cell(case: &BenchmarkCase, row: &ResultRow, metric: &MetricColumn) -> Tab
         Some(RatioFinding::Lower) => ComparisonVerdict::Better,
     };
     let ratio = format!("× {}", number(own.ratio_to(&base)));
-    let bounds = |RatioInterval { low, high }| format!("{} to {}", number(low), number(high));
+    let bounds = |RatioInterval { low, high, .. }| format!("{} to {}", number(low), number(high));
     TableCell { median, range, ratio, interval: interval.map(bounds).unwrap_or_default(), verdict }
 }
 
@@ -211,17 +211,29 @@ pub fn is_worse(case: &BenchmarkCase, row: &ResultRow) -> bool {
         || METRICS.iter().any(|metric| cell(case, row, metric).verdict == ComparisonVerdict::Worse)
 }
 
-/// Whether a case has several rows, and each has a verdict on what the case is about: the rate at
-/// full load, and otherwise both kinds of p99. No p99 may be in need of more rounds, and no row may
-/// fall behind more often than the first.
+/// The figures that a case is about: the rate at full load, and otherwise both kinds of p99.
+pub fn main_metrics(case: &BenchmarkCase) -> &'static [MetricColumn] {
+    if case.rate == 0 { &[RATE] } else { &[P99, END_TO_END_P99] }
+}
+
+/// Whether further rounds could give a main figure the verdict that it lacks.
+pub fn is_undecided(case: &BenchmarkCase) -> bool {
+    case.rows.iter().any(|row| {
+        let mut verdicts = main_metrics(case).iter().map(|metric| cell(case, row, metric).verdict);
+        verdicts.any(|verdict| verdict == ComparisonVerdict::Undecided)
+    })
+}
+
+/// Whether a case has several rows, and each has a verdict on its [main figures](main_metrics). No
+/// row may fall behind more often than the first.
 pub fn is_judged(case: &BenchmarkCase) -> bool {
-    use ComparisonVerdict::{Better, Level, Undecided, Withheld, Worse};
-    let main = if case.rate == 0 { &RATE } else { &P99 };
-    let is_open = |verdict| verdict == Undecided || verdict == Withheld && case.rate > 0;
-    let has_verdict = |row| {
-        let verdict = |metric| cell(case, row, metric).verdict;
-        [Level, Better, Worse].contains(&verdict(main))
-            && ![&P99, &END_TO_END_P99].into_iter().map(verdict).any(is_open)
+    use ComparisonVerdict::{Better, Level, Worse};
+    let has_verdict = |row: &ResultRow| {
+        let is_measured = |metric: &&MetricColumn| row.spread(metric.of).is_some();
+        let mut measured = main_metrics(case).iter().filter(is_measured).peekable();
+        measured.peek().is_some()
+            && measured
+                .all(|metric| [Level, Better, Worse].contains(&cell(case, row, metric).verdict))
             && share(row, is_behind) <= share(&case.rows[0], is_behind)
     };
     case.rows.len() > 1 && case.rows[1..].iter().all(has_verdict)

@@ -108,7 +108,7 @@ function drawHistogram(parent, { title, rows }, tag) {
   const values = steps.map((step) => 10 ** (step / results.stepsPerDecade));
   const digits = steps.length > 3 * results.stepsPerDecade ? [1] : [1, 2, 5];
   const ticks = count(10).flatMap((power) => digits.map((digit) => digit * 10 ** (power - 3)));
-  drawChart(parent, `${title}: ${LATENCIES[tag]}, share of the messages`,
+  drawChart(parent, `${title}: ${LATENCIES[tag]}, share of all messages`,
     { ...LATENCY, values, ticks: ticks.filter((tick) => tick >= values[0] && tick <= values.at(-1)) },
     { format: (share) => `${compact(share * 100)} %` },
     known.map((row) => ({ label: row.label, values: steps.map((step) => row.bars[step] ?? 0) })),
@@ -119,7 +119,7 @@ function drawPercentiles(parent, { title, rows }, tag) {
   const known = latenciesOf(rows, tag);
   const nines = known[0].curve.map((_, step) => step / results.stepsPerDecade);
   const percentile = (at) => `p${Number((100 - 100 / 10 ** at).toFixed(Math.max(0, Math.ceil(at) - 1)))}`;
-  drawChart(parent, `${title}: ${LATENCIES[tag]}, by percentile`,
+  drawChart(parent, `${title}: ${LATENCIES[tag]}, by percentile (median of the rounds)`,
     { name: 'percentile', values: nines, format: percentile, ticks: [Math.log10(2), 1, 2, 3, 4, 5] },
     LATENCY, known.map((row) => ({ label: row.label, values: row.curve })));
 }
@@ -151,7 +151,7 @@ function drawCurve(parent, { name, curves, highest }) {
   const style = (label) => (labels.includes(label)
     ? { spanGaps: true, points: { show: true, size: 7, fill: colour(label) } }
     : { stroke: '#888', width: 1, dash: [6, 4], points: { show: false } });
-  drawChart(parent, `${name}: p99 against the rate, in the worst run at each rate`,
+  drawChart(parent, `${name}: p99 against the rate`,
     { name: 'rate', values, format: (rate) => `${compact(rate)}/s` }, LATENCY, lines, style);
   return true;
 }
@@ -169,13 +169,26 @@ function drawHighestRates(parent, highest) {
   }
 }
 
+function drawVerdicts(parent, { header, lines }) {
+  const table = add(parent, 'table');
+  const head = add(table, 'tr');
+  for (const textContent of header) add(head, 'th', { textContent, scope: 'col' });
+  for (const { cells: [figure, ...values], verdict } of lines) {
+    const line = add(table, 'tr');
+    add(line, 'th', { textContent: figure, scope: 'row' });
+    for (const textContent of values) add(line, 'td', { textContent });
+    line.lastChild.className = verdict;
+  }
+}
+
 // The verdict and the main pictures go to the top of the page, and the other latencies further down.
 function drawWorkload(workload) {
   if (results.workloads.length > 1) add('workloads', 'h2', { textContent: workload.name });
   const lead = add('workloads', 'div', { className: 'lead', tabIndex: 0 });
   if (workload.highest.length > 0) drawHighestRates(lead, workload.highest);
-  const verdicts = add(lead, 'ul');
-  for (const textContent of workload.verdicts) add(verdicts, 'li', { textContent });
+  const sentences = add(lead, 'ul');
+  for (const textContent of workload.sentences) add(sentences, 'li', { textContent });
+  for (const table of workload.tables) drawVerdicts(lead, table);
   const charts = add('workloads', 'div', { className: 'charts' });
   const hasCurve = drawCurve(charts, workload);
   for (const it of results.cases.filter((it) => it.workload === workload.name)) {

@@ -4,22 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::caveats::{Caveats, share};
-use super::highest_rates;
+use super::caveats::Caveats;
 use super::histograms::{self, COLOURS, STEPS_PER_DECADE, escape};
-use super::metrics::{
-    BROKER_CPU, ComparisonVerdict, METRICS, MetricColumn, P99, P999, RATE, TableCell, VOLUME,
-    WRITE_AMPLIFICATION, cell, metrics,
-};
+use super::metrics::{ComparisonVerdict, METRICS, MetricColumn, TableCell, cell, metrics};
 use super::plan::broker_name;
-use super::results::{
-    self, BenchmarkCase, ComparisonResults, ResultRow, SearchRow, milliseconds, title,
-};
+use super::results::{self, BenchmarkCase, ComparisonResults, ResultRow, SearchRow, title};
 use super::spread::ROUNDS_MIN;
+use super::{highest_rates, verdicts};
 use crate::error::Error;
 use crate::measure::settings::OR;
 use crate::report::table;
@@ -27,7 +21,7 @@ use crate::report::table;
 /// The percentile curve ends at 99.999 %.
 const PERCENTILE_STEPS: u32 = 60;
 /// The settings that the tables show even if all configurations agree on them.
-const MAIN_SETTINGS: [&str; 9] = [
+const MAIN_SETTINGS: [&str; 11] = [
     "emulated volume",
     "emulated network delay",
     "version",
@@ -37,6 +31,8 @@ const MAIN_SETTINGS: [&str; 9] = [
     "broker CPUs",
     "io-backend",
     "ringlog.durability",
+    "vm.dirty_background_bytes",
+    "vm.dirty_expire_centisecs",
 ];
 
 /// A setting with its value in each row of a case.
@@ -87,13 +83,18 @@ pub fn heading(varied: &[(String, String)], results: &ComparisonResults) -> Stri
     }
 }
 
+fn failure(case: &BenchmarkCase, row: &ResultRow) -> Option<String> {
+    let why = row.failure.as_ref()?;
+    Some(format!("In {}, {} failed: {why}", title(&case.workload, case.rate), row.label))
+}
+
 /// The sentences that compare a row with its case's first. The first of them is the verdict.
 fn conclusion(case: &BenchmarkCase, row: &ResultRow) -> Option<Vec<String>> {
     let title = title(&case.workload, case.rate);
     let label = &row.label;
     let first = &case.rows[0];
-    if let Some(failure) = &row.failure {
-        return Some(vec![format!("In {title}, {label} failed: {failure}")]);
+    if let Some(failure) = failure(case, row) {
+        return Some(vec![failure]);
     } else if *label == first.label || first.failure.is_some() {
         return None;
     }
@@ -207,68 +208,6 @@ fn without_folders(mut words: impl Iterator<Item = String>) -> Vec<String> {
     kept
 }
 
-/// The names of a row's figures that have one of these verdicts.
-fn figures_with(case: &BenchmarkCase, row: &ResultRow, verdicts: &[ComparisonVerdict]) -> String {
-    let has_it = |metric: &&MetricColumn| {
-        let cell = cell(case, row, metric);
-        !cell.ratio.is_empty() && verdicts.contains(&cell.verdict)
-    };
-    METRICS.iter().filter(has_it).map(|metric| metric.name).collect::<Vec<_>>().join(", ")
-}
-
-/// The ratio of a row's rate to the first row's, with the reasons not to take it at face value.
-fn qualified_ratio(case: &BenchmarkCase, row: &ResultRow) -> String {
-    let mut parts = vec![cell(case, row, &RATE).ratio_with_interval()];
-    for side in [&case.rows[0], row] {
-        if share(side, |it| it.are_consumers_behind) > 0.0 {
-            parts.push(format!("the consumers of {} fell behind", side.label));
-        }
-        if share(side, |it| it.are_disks_behind) > 0.0 {
-            parts.push(format!("the disks of {} fell behind", side.label));
-        }
-        if share(side, |it| it.is_generator_saturated) > 0.5 {
-            parts.push(format!("the generator may have limited {}", side.label));
-        }
-    }
-    parts.join("; ")
-}
-
-/// One table with a line for each case, if there are exactly two configurations and none failed.
-pub fn overview(results: &ComparisonResults) -> Option<String> {
-    let [first_label, second_label] = results.labels()[..] else { return None };
-    if results.has_failures() {
-        return None;
-    }
-    let metrics = [VOLUME, P99, P999, BROKER_CPU, WRITE_AMPLIFICATION];
-    let mut header = vec!["workload".to_owned(), "rate".to_owned()];
-    header.extend(metrics.iter().map(MetricColumn::heading));
-    header.extend([format!("{first_label} is level or better in"), "no verdict on".into()]);
-    let mut table = table(header);
-    for case in &results.cases {
-        let [first, second] = &case.rows[..] else { continue };
-        if first.label != first_label {
-            return None;
-        }
-        let mut line = vec![title(&case.workload, case.rate), qualified_ratio(case, second)];
-        for metric in &metrics {
-            line.push([first, second].map(|row| cell(case, row, metric).median).join(" → "));
-        }
-        line.push(figures_with(
-            case,
-            second,
-            &[ComparisonVerdict::Level, ComparisonVerdict::Worse],
-        ));
-        let open = [
-            ComparisonVerdict::Withheld,
-            ComparisonVerdict::Undecided,
-            ComparisonVerdict::Unjudged,
-        ];
-        line.push(figures_with(case, second, &open));
-        table.add_row(line);
-    }
-    Some(format!("Each arrow leads from {first_label} to {second_label}.\n\n{table}\n\n"))
-}
-
 /// The tables, the conclusions and the warnings, as Markdown. Each case has its own table, with a
 /// column for each configuration, because that fits into a terminal.
 pub fn text(results: &ComparisonResults) -> String {
@@ -293,7 +232,7 @@ pub fn text(results: &ComparisonResults) -> String {
         text += &format!("\n{table}\n");
     }
     text += "\nEach figure is the median of the rounds, with their range. Volume is after \
-             compression.\nA ratio comes with its 99 % interval.\n";
+             compression.\nA ratio is that of the medians, and comes with its interval.\n";
     if results.cases.iter().any(|case| case.rate == 0) {
         text += "At full load, each latency belongs to a different rate.\n";
     }
@@ -303,34 +242,44 @@ pub fn text(results: &ComparisonResults) -> String {
     text
 }
 
-/// The histogram and the percentile curve of one kind of latency.
-fn distribution(latencies: &Histogram<u64>) -> Value {
-    let quantile = |step| 1.0 - 0.1_f64.powf(f64::from(step) / f64::from(STEPS_PER_DECADE));
-    // A percentile beyond the last sample would only repeat the maximum, and look like a flat tail.
-    let is_known = |quantile: f64| (1.0 - quantile) * latencies.len() as f64 >= 1.0;
-    let quantiles = (0..=PERCENTILE_STEPS).map(quantile);
-    let curve = quantiles.map(|it| is_known(it).then(|| milliseconds(latencies, it)));
-    json!({ "bars": histograms::bars(latencies), "curve": curve.collect::<Vec<_>>() })
+/// The percentile curve of one kind of latency. Like the tables, it has the median of the rounds.
+fn percentile_curve(row: &ResultRow, tag: &str) -> Vec<Option<f64>> {
+    let mut curve = Vec::new();
+    for step in 0..=PERCENTILE_STEPS {
+        let quantile = 1.0 - 0.1_f64.powf(f64::from(step) / f64::from(STEPS_PER_DECADE));
+        let spread = row.spread(|round| {
+            // A percentile beyond the last sample would repeat the maximum, and look like a flat
+            // tail.
+            let is_known = (1.0 - quantile) * round.latencies.get(tag)?.len() as f64 >= 1.0;
+            round.percentile(tag, quantile).filter(|_| is_known)
+        });
+        curve.push(spread.map(|spread| spread.median()));
+    }
+    curve
 }
 
 fn row_data(case: &BenchmarkCase, row: &ResultRow, metrics: &[&MetricColumn]) -> Value {
-    let merged = row.latencies();
+    let mut latencies = BTreeMap::new();
+    for (tag, merged) in row.latencies() {
+        let bars = histograms::bars(&merged);
+        latencies.insert(tag, json!({ "bars": bars, "curve": percentile_curve(row, tag) }));
+    }
     json!({
         "label": row.label,
         "setup": row.setup(),
         "failed": row.failure.is_some(),
         "cells": metrics.iter().map(|metric| cell(case, row, metric)).collect::<Vec<_>>(),
-        "latencies": merged.iter().map(|it| (it.0, distribution(it.1))).collect::<BTreeMap<_, _>>(),
+        "latencies": latencies,
         "timelines": row.rounds.iter().map(|round| &round.timeline).collect::<Vec<_>>(),
     })
 }
 
 /// What the top of the page shows of a workload: its verdicts, and its p99 against the rate.
 fn workload_data(results: &ComparisonResults, workload: &str) -> Value {
-    let mut verdicts = Vec::new();
+    let mut sentences = Vec::new();
     let mut highest = Vec::new();
     for row in results.searches.iter().filter(|row| row.workload == workload) {
-        verdicts.push(highest_rates::conclusion(results, row));
+        sentences.push(highest_rates::conclusion(results, row));
         highest.push(json!({
             "label": row.label,
             "goal": row.search.goal_ms,
@@ -338,15 +287,19 @@ fn workload_data(results: &ComparisonResults, workload: &str) -> Value {
             "withoutGoal": highest_rates::without_goal(results, row),
         }));
     }
-    for (case, row) in results.rows().filter(|(case, _)| case.workload == workload) {
-        if highest.is_empty() || row.failure.is_some() {
-            verdicts.extend(conclusion(case, row).map(|it| it.join(" ")));
+    let mut tables = Vec::new();
+    for case in results.cases.iter().filter(|case| case.workload == workload) {
+        sentences.extend(case.rows.iter().filter_map(|row| failure(case, row)));
+        // The table of the searches has the rates at full load already.
+        if case.rate > 0 || highest.is_empty() {
+            tables.extend(verdicts::tables(case));
         }
     }
     let pictured = results.pictured_cases().filter(|case| case.workload == workload);
     json!({
         "name": workload,
-        "verdicts": verdicts,
+        "sentences": sentences,
+        "tables": tables,
         "highest": highest,
         "curves": results.p99_curves(workload),
         "pictured": pictured.map(|case| title(workload, case.rate)).collect::<Vec<_>>(),
@@ -403,7 +356,7 @@ pub fn write(results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Erro
         "# {}\n\n{}{}![Latencies](latency.svg)\n{}\n{}\n",
         escape(heading),
         highest_rates::overview(results),
-        overview(results).unwrap_or_default(),
+        verdicts::text(results),
         text(results),
         origin(results),
     );
@@ -416,7 +369,7 @@ pub fn write(results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Erro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compare::metrics::is_judged;
+    use crate::compare::metrics::{P99, is_judged, number};
     use crate::compare::results::BenchmarkRound;
     use crate::measure::hdr_log::{HistogramInterval, LoggedHistograms};
     use crate::measure::meter::{MILLISECOND, histogram};
@@ -451,11 +404,12 @@ mod tests {
             results.row("w", rate, "a").add(BenchmarkRound::merge(&[log(1.0)]));
             results.row("w", rate, "b").add(BenchmarkRound::merge(&[changed]));
         }
-        let mut text = conclusions(&results).concat() + &overview(&results).unwrap();
+        let mut text = conclusions(&results).concat() + &verdicts::text(&results);
         // All rounds are the same, so each interval is only its ratio.
         for ratio in ["0.50", "1.00", "2.00"] {
             text = text.replace(&format!(", {ratio} to {ratio}"), "");
         }
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(text.contains(expected), "{expected:?} is missing in: {text}");
     }
 
@@ -519,17 +473,29 @@ mod tests {
     }
 
     #[test]
-    fn the_overview_shows_what_speaks_against_the_second_side() {
-        check(1.0, |_| {}, "| rate, p50, p99, p99.9, broker CPU |");
-        check(2.0, |it| it.usage.broker_cpu_seconds = Some(3.0), "| broker CPU  ");
-        check(2.0, |it| it.are_consumers_behind = true, "× 2.00; the consumers of b fell behind");
+    fn the_verdicts_have_the_main_figure_and_what_speaks_against_the_second_side() {
+        check(2.0, |_| {}, "| rate, msg/s | 1,000 | 2,000 | × 2.00 (2.00 to 2.00) | better |");
+        check(0.5, |it| it.rate = 1000, "| p50, ms | 100 | 200 | × 2.00 (2.00 to 2.00) | worse |");
+        check(2.0, |it| it.are_consumers_behind = true, "(2.00 to 2.00) | not judged |");
     }
 
     #[test]
-    fn the_overview_does_not_judge_a_figure_without_a_verdict() {
-        // The empty cell is that of the figures in which `a` is level or better.
-        let expected = "|                         | rate, p50, p99, p99.9, broker CPU |";
-        check(0.5, |it| it.are_consumers_behind = true, expected);
+    fn the_table_and_both_curves_have_one_value_of_the_p99() {
+        let mut results = ComparisonResults::default();
+        for (rate, speed) in
+            [1000, 2000].into_iter().flat_map(|rate| [(rate, 1.0), (rate, 0.5), (rate, 0.01)])
+        {
+            let mut log = log(speed);
+            let sample = log.intervals[0].latencies.max();
+            log.intervals[0].latencies.record_n(sample, 999).unwrap();
+            results.row("w", rate, "a").add(BenchmarkRound::merge(&[log]));
+        }
+        let case = &results.cases[0];
+        let in_percentiles =
+            percentile_curve(&case.rows[0], "produce")[2 * STEPS_PER_DECADE as usize];
+        let against_rate = results.p99_curves("w")[0].points[0].1;
+        assert_eq!(cell(case, &case.rows[0], &P99).median, "200");
+        assert_eq!([in_percentiles.unwrap(), against_rate].map(number), ["200", "200"]);
     }
 
     #[test]

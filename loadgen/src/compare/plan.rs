@@ -82,6 +82,11 @@ impl Configuration {
         }
     }
 
+    /// Whether the broker runs already, and so keeps its state between the runs.
+    pub fn stays_up(&self) -> bool {
+        matches!(self.broker, TargetBroker::Running(_))
+    }
+
     /// The address of the broker, or its program.
     pub fn target(&self) -> &OsStr {
         match &self.broker {
@@ -429,8 +434,14 @@ fn version_of(program: &Path, flags: &[String]) -> Result<String, Error> {
     let output = Command::new(program).args(flags).arg("--version").output().map_err(|error| {
         refused(&format!("{error}. A broker is a build of Ringlog, or HOST:PORT"))
     })?;
-    match String::from_utf8_lossy(&output.stderr).split("\n\n").next() {
-        Some(why) if !output.status.success() => Err(refused(why)),
-        _ => Ok(String::from_utf8_lossy(&output.stdout).trim().replace("ringlog ", "")),
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).trim().replace("ringlog ", ""));
     }
+    // The program's first paragraph has the error, and its second may suggest a similar option.
+    let printed = String::from_utf8_lossy(&output.stderr);
+    let advice = printed.split("\n\n").take_while(|paragraph| !paragraph.starts_with("Usage"));
+    Err(refused(&format!(
+        "{}\nA key is an option of `run` or of `ringlog` without its dashes, or a setting of Kafka",
+        advice.collect::<Vec<_>>().join("\n").trim_end()
+    )))
 }

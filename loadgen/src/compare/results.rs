@@ -13,7 +13,7 @@ use crate::measure::hdr_log::{self, LoggedHistograms};
 use crate::measure::meter::histogram;
 use crate::measure::settings::{OR, ReportedSettings, any_of};
 use crate::report::{RunReport, grouped};
-use crate::search::{RateMissReason, RateSearch, SearchState};
+use crate::search::{RateSearch, SearchState};
 
 /// The file beside the page that has all results, for `--extend` and for `ringlog-loadgen page`.
 pub const FILE: &str = "results.json";
@@ -131,7 +131,7 @@ impl BenchmarkRound {
 }
 
 /// A percentile of a histogram, in milliseconds with three decimals.
-pub fn milliseconds(latencies: &Histogram<u64>, quantile: f64) -> f64 {
+fn milliseconds(latencies: &Histogram<u64>, quantile: f64) -> f64 {
     latencies.value_at_quantile(quantile).div_ceil(1000) as f64 / 1e3
 }
 
@@ -286,35 +286,37 @@ impl ComparisonResults {
         Ok(results)
     }
 
-    /// The worst p99 at each rate that the configurations have run in a workload, or nothing if
-    /// that is only one rate. A rate that cannot last is left out, because its p99 would flatter.
+    /// The p99 at each rate that the configurations have run in a workload, or nothing if that is
+    /// only one rate. A rate that cannot last is left out, because its p99 would flatter.
     pub fn p99_curves(&self, workload: &str) -> Vec<LatencyCurve<'_>> {
-        let mut runs: Vec<(&str, u64, f64)> = Vec::new();
-        for row in self.searches.iter().filter(|row| row.workload == workload) {
-            let attempts = row.search.attempts.iter();
-            let shown =
-                attempts.filter(|it| matches!(it.miss, None | Some(RateMissReason::Latency)));
-            runs.extend(shown.map(|it| (&*row.label, it.rate, it.p99_ms)));
+        let curves =
+            Vec::from_iter(self.labels().into_iter().map(|label| self.p99_curve(workload, label)));
+        let rates = curves.iter().flat_map(|curve| &curve.points).map(|(rate, _)| rate);
+        if BTreeSet::from_iter(rates).len() > 1 { curves } else { Vec::new() }
+    }
+
+    fn p99_curve<'a>(&self, workload: &str, label: &'a str) -> LatencyCurve<'a> {
+        let mut points = BTreeMap::new();
+        for row in self.searches.iter().filter(|row| row.workload == workload && row.label == label)
+        {
+            points.extend(row.search.curve());
         }
-        for (case, row) in self.rows().filter(|(it, _)| it.workload == workload && it.rate > 0) {
+        for (case, row) in self.rows().filter(|(case, _)| case.workload == workload) {
             let mut reports = row.rounds.iter().flat_map(|round| &round.reports);
-            if reports.all(|report| !report.are_disks_behind) {
-                let all = row.rounds.iter().flat_map(|round| round.latencies.values());
-                let p99s = all.filter(|it| !it.is_empty()).map(|it| milliseconds(it, 0.99));
-                runs.extend(p99s.map(|p99| (&*row.label, case.rate, p99)));
+            if case.rate == 0 || row.label != label || reports.any(|it| it.are_disks_behind) {
+                continue;
             }
+            // As in a search, the consumers count if there are any.
+            let p99 = row.spread(|round| round.percentile("end-to-end", 0.99));
+            let p99 = p99.or_else(|| row.spread(|round| round.percentile(round.tag(), 0.99)));
+            points.extend(p99.map(|p99| (case.rate, p99.median())));
         }
-        if runs.iter().all(|run| run.1 == runs[0].1) {
-            return Vec::new();
-        }
-        let curve = |label| {
-            let mut points = BTreeMap::new();
-            for (_, rate, p99) in runs.iter().filter(|run| run.0 == label) {
-                points.entry(*rate).and_modify(|worst| *worst = p99.max(*worst)).or_insert(*p99);
-            }
-            LatencyCurve { label, points: points.into_iter().collect() }
-        };
-        self.labels().into_iter().map(curve).collect()
+        LatencyCurve { label, points: points.into_iter().collect() }
+    }
+
+    /// The goal of the searches in a workload, in milliseconds.
+    pub fn p99_goal(&self, workload: &str) -> Option<f64> {
+        self.searches.iter().find(|row| row.workload == workload).map(|row| row.search.goal_ms)
     }
 
     /// Adds a search, or replaces its earlier state.

@@ -60,7 +60,7 @@ pub fn run(own: SelfTestArguments) -> Result<RunSummary, Error> {
         workloads,
         with,
         duration,
-        rounds: 1,
+        rounds: Some(1),
         load_cpus,
         data_dir,
         ..Default::default()
@@ -75,7 +75,7 @@ pub fn run(own: SelfTestArguments) -> Result<RunSummary, Error> {
     say!("measuring the disks and the cores without a broker");
     let (mut text, disks) = measure_hardware(&arguments.data_dir, &broker_cpus, span)?;
     let results = ComparisonResults::default();
-    let mut session = Comparison { arguments: &arguments, configurations, folder, results };
+    let mut session = Comparison::new(&arguments, configurations, folder, results);
     let summary = session.finish()?;
     text.extend(session.results.cases.iter().map(|case| curve(case, &shards, disks)));
     let path = session.folder.join("scaling.md");

@@ -23,6 +23,8 @@ const OWN_DELAY_MAX: f64 = 0.25;
 const OTHER_CPU_MAX: f64 = 0.1;
 /// By default, Linux writes dirty pages back after 30 to 35 s.
 const WRITE_BACK_SECONDS: f64 = 35.0;
+/// Both Kafka and Ringlog save their recovery points every 60 s.
+const CHECKPOINT_SECONDS: f64 = 65.0;
 
 /// The warning about [`OTHER_CPU_MAX`].
 pub const BUSY_MACHINE: &str =
@@ -172,6 +174,11 @@ impl RunReport {
             (
                 self.has_producers && options.warmup + counts.seconds < WRITE_BACK_SECONDS,
                 "The run was too short to see a flush. Linux flushes its page cache after 30 s.",
+            ),
+            (
+                self.rate > 0 && options.warmup + counts.seconds < CHECKPOINT_SECONDS,
+                "The run was too short to include what a broker does once a minute, which can \
+                 raise the p99.",
             ),
             (
                 options.consuming.backlog > 0 && self.caught_up_seconds.is_none(),

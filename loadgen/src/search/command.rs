@@ -21,6 +21,9 @@ pub fn run(options: &RunOptions) -> Result<RunSummary, Error> {
     }
     let report = crate::run::run(&full_load)?.into_result()?;
     let mut search = RateSearch::new(options, report.sustained_rate());
+    if name.is_some() {
+        say!("search: {}", search.disk_space());
+    }
     while search.advance(name, options, |options| crate::run::run(&options)) {}
 
     let status = match search.state() {

@@ -131,9 +131,6 @@ impl Volume {
             milliseconds(options.latency),
             options.file_system.name(),
         ));
-        // Some virtual machines have minutes here, so that a run never sees a write-back.
-        let centiseconds = fs::read_to_string("/proc/sys/vm/dirty_expire_centisecs")?;
-        log.append(&format!("setting vm.dirty_expire_centisecs={}", centiseconds.trim()));
         log.append(&format!("mount {}", folder.display()));
         Ok(Self { folder, device })
     }
