@@ -121,8 +121,8 @@ install_go_and_node() {
     has_new_go
 }
 
-# The commit of the last release, from which the upgrade is tested. This is version 0.4.0.
-last_release=${RINGLOG_UPGRADE_FROM:-0760c94fbf6e}
+# The commit of the last release, from which the upgrade is tested. This is version 0.5.0.
+last_release=${RINGLOG_UPGRADE_FROM:-b5c6d4859318}
 old_version=(--from "$last_release")
 [[ ! -f $last_release ]] || old_version=(--old "$last_release")
 
