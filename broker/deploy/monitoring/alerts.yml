@@ -265,8 +265,8 @@ groups:
       - alert: RinglogMirrorBehind
         expr: >-
           max by (job, namespace, app_kubernetes_io_instance, mirror) (ringlog_mirror_lag_seconds)
-          > 300
-        for: 10m
+          > 60
+        for: 15m
         labels:
           severity: warning
         annotations:

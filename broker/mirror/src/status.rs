@@ -266,7 +266,13 @@ impl MirrorStatus {
 
     /// Each problem once, with the partitions that have it.
     pub fn problems(&self) -> Vec<String> {
-        let reports = self.topics.values().flat_map(TopicStatus::reports);
+        self.problems_of(|_| true)
+    }
+
+    /// Like [`MirrorStatus::problems`], without the topics that `is_chosen` refuses.
+    pub fn problems_of(&self, is_chosen: impl Fn(&String) -> bool) -> Vec<String> {
+        let topics = self.topics.iter().filter(|(name, _)| is_chosen(name));
+        let reports = topics.flat_map(|(_, topic)| topic.reports());
         let agent = self.agent.as_ref().map(|agent| (self.name.as_str(), agent));
         ringlog_metrics::mirrors::problems(reports, agent.into_iter())
     }

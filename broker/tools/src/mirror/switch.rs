@@ -109,6 +109,7 @@ pub(super) fn fail_over(admin: &mut Admin, chosen: &ChosenTopics) -> Result<()> 
 fn await_promotion(admin: &mut Admin, choice: &Choice) -> Result<()> {
     let name = &choice.status.name;
     let mut shown = Vec::new();
+    let mut warnings = choice.status.overview().warnings;
     let mut answered_at = now();
     loop {
         let status = match cluster::status(admin, name) {
@@ -120,6 +121,13 @@ fn await_promotion(admin: &mut Admin, choice: &Choice) -> Result<()> {
             Err(error) => return Err(error),
         };
         answered_at = now();
+        // The plan may have been made while the source did not answer, and so lack a warning.
+        for warning in status.overview().warnings {
+            if !warnings.contains(&warning) {
+                say(&format!("warning: {}", printable(&warning)));
+                warnings.push(warning);
+            }
+        }
         let mut waiting = unpromoted(&status);
         waiting.retain(|topic| choice.is_whole_mirror || choice.has(topic));
         if waiting.is_empty() {
@@ -145,7 +153,7 @@ fn await_promotion(admin: &mut Admin, choice: &Choice) -> Result<()> {
 /// Why the `waiting` topics are not promoted yet.
 fn reasons(status: &MirrorStatus, waiting: &[String]) -> Vec<String> {
     let mut reasons = status.overview().waits_for;
-    reasons.extend(status.problems());
+    reasons.extend(status.problems_of(|name| waiting.contains(name)));
     for name in waiting {
         let topic = &status.topics[name];
         if topic.phase() == TopicPhase::Sealing {
@@ -167,7 +175,7 @@ pub(super) fn skip_lost(admin: &mut Admin, chosen: &ChosenTopics) -> Result<()> 
         return Err(Error::refused("none of these topics has a partition that has stopped"));
     }
     choice.show();
-    for problem in choice.status.problems() {
+    for problem in choice.status.problems_of(|name| choice.has(name)) {
         say(&printable(&problem));
     }
     say("Where the source no longer has a partition's next records, the partition goes on after \

@@ -396,15 +396,19 @@ impl<'a> Cluster<'a> {
         } else if self.options.release.is_some() || self.quorum != Quorum::Apache {
             flags += &format!(" --cluster-id {CLUSTER_ID}");
         }
-        let under_test = self.workspace.binaries().join("ringlog");
-        let program = self.options.program.as_ref().unwrap_or(&under_test);
         let mut command = self.options.s3.map_or(Vec::new(), s3::command_prefix);
         command.extend(self.options.user.iter().flat_map(|it| words(it)).map(String::from));
-        command.push(program.display().to_string());
+        command.push(self.program());
         command.extend(flags.split(' ').map(String::from));
         command.extend(["--data-dir".into(), self.log_dirs(id).join(",")]);
         command.extend(self.settings(id).into_iter().flat_map(|it| ["--set".into(), it]));
         command
+    }
+
+    /// The path of the program that the Ringlog nodes run.
+    pub fn program(&self) -> String {
+        let under_test = self.workspace.binaries().join("ringlog");
+        self.options.program.as_ref().unwrap_or(&under_test).display().to_string()
     }
 
     fn relay_delay(&self) -> Option<Duration> {

@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use ringlog_testkit::Failure;
+use ringlog_testkit::load::Running;
 
 use super::Tools;
 use super::source::{Source, SourcePlan};
@@ -19,10 +20,6 @@ const ROUND_TRIP: Duration = Duration::from_millis(80);
 static LINK: Bottleneck =
     Bottleneck { bytes_per_second: 50_000_000, queue: ROUND_TRIP, detour_ms: AtomicU32::new(0) };
 
-/// Kafka's default send buffer of 100 KB limits each connection on a long link.
-const SOURCES: [(&str, &[&str]); 2] =
-    [("Kafka's defaults", &[]), ("socket.send.buffer.bytes=-1", &["socket.send.buffer.bytes=-1"])];
-
 pub fn run(tools: &Tools<'_>, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "link";
     let options = Options {
@@ -37,17 +34,14 @@ pub fn run(tools: &Tools<'_>, promises: &mut Promises) -> Result<(), Failure> {
     let cluster = Cluster::start(tools.workspace, &topology, options)?;
     cluster.sandbox().add_controller(FIRST_CONTROLLER)?;
     let ip = sandbox::host(FIRST_CONTROLLER).into();
-    let target = cluster.bootstrap();
-    for (name, settings) in SOURCES {
-        let plan = SourcePlan { ip, is_measured: true, settings, ..SourcePlan::SINGLE };
-        let source = Source::start(tools, plan)?;
-        let backlog = Backlog::write(tools, &source, "far", "--partitions 100 --messages 800000")?;
-        tools.ringlog(&target, &format!("mirror create old --topics far {}", source.flags()?))?;
-        let rate = backlog.watch_copy(cluster.any_address(), &[])?.megabytes_per_second;
-        let percent = 100.0 * rate * 1e6 / f64::from(LINK.bytes_per_second);
-        let what = format!("use of the link, with {name}");
-        promises.of_speed(|promises| promises.at_least(&what, percent, 90.0, "%"));
-        tools.ringlog(&target, "mirror delete old --delete-topics --yes")?;
-    }
+    // Kafka has its default send buffer of 100 KB, which limits each connection on a long link.
+    let source = Source::start(tools, SourcePlan { ip, is_measured: true, ..SourcePlan::SINGLE })?;
+    let backlog = Backlog::write(tools, &source, "far", "--partitions 100 --messages 5000000")?;
+    // All of the copy counts, with its start. Megabytes are on their way at any later moment.
+    let create = format!("mirror create old --topics far {}", source.flags()?);
+    let _command = Running::start(&mut tools.ringlog_command(&cluster.bootstrap(), &create))?;
+    let rate = backlog.watch_copy(cluster.any_address(), &[], 0)?.megabytes_per_second;
+    let percent = 100.0 * rate * 1e6 / f64::from(LINK.bytes_per_second);
+    promises.of_speed(|promises| promises.at_least("use of the link", percent, 90.0, "%"));
     Ok(())
 }

@@ -38,7 +38,6 @@ pub struct SourcePlan<'a> {
     pub ip: IpAddr,
     /// Whether the brokers get the JVM that Kafka recommends, and not a small one.
     pub is_measured: bool,
-    pub settings: &'a [&'a str],
 }
 
 impl SourcePlan<'_> {
@@ -48,7 +47,6 @@ impl SourcePlan<'_> {
         nodes: 1,
         ip: IpAddr::V4(std::net::Ipv4Addr::LOCALHOST),
         is_measured: false,
-        settings: &[],
     };
 
     fn has_zookeeper(&self) -> bool {
@@ -213,7 +211,6 @@ impl<'a> Source<'a> {
                     .into(),
             ]);
         }
-        lines.extend(self.plan.settings.iter().map(ToString::to_string));
         Ok(lines.join("\n"))
     }
 

@@ -28,6 +28,7 @@ use crate::promises::Promises;
 const BACKLOGS: [(&str, u64); 2] = [("none", 3_000_000), ("zstd", 4_000_000)];
 /// The settings that the guide gives MirrorMaker.
 const MIRROR_MAKER_SETTINGS: &str = "broker/examples/mirror-maker/to-ringlog.properties";
+const WARM_UP_PERCENT: u64 = 25;
 const COPY_TIME_MAX: Duration = Duration::from_secs(600);
 /// How many records measure the lag, and the pause between them.
 const PROBES: usize = 2000;
@@ -69,7 +70,13 @@ impl Backlog {
     }
 
     /// Watches a copy into `target` until it is complete. `workers` are the processes that make it.
-    pub fn watch_copy(&self, target: SocketAddr, workers: &[Task]) -> Result<CopyCost, Failure> {
+    /// The first `skipped_percent` of the messages are not counted.
+    pub fn watch_copy(
+        &self,
+        target: SocketAddr,
+        workers: &[Task],
+        skipped_percent: u64,
+    ) -> Result<CopyCost, Failure> {
         let mut admin = source::admin(&target.to_string())?;
         let began = Instant::now();
         let mut reach = |messages: u64| loop {
@@ -83,7 +90,7 @@ impl Backlog {
             require(began.elapsed() < COPY_TIME_MAX, format!("only {copied} messages arrive"))?;
             sleep(Duration::from_millis(20));
         };
-        let (skipped, from, cpu_before) = reach(self.messages / 4)?;
+        let (skipped, from, cpu_before) = reach(self.messages * skipped_percent / 100)?;
         let (_, until, cpu_after) = reach(self.messages)?;
         let bytes = self.bytes as f64 * (1.0 - skipped as f64 / self.messages as f64);
         Ok(CopyCost {
@@ -163,7 +170,7 @@ fn copy_with_mirror(
 ) -> Result<CopyCost, Failure> {
     let target = Target::start(tools)?;
     let _command = target.mirror(tools, source, &backlog.topic)?;
-    backlog.watch_copy(target.server.address, &[target.server.task()])
+    backlog.watch_copy(target.server.address, &[target.server.task()], WARM_UP_PERCENT)
 }
 
 fn copy_with_mirror_maker(
@@ -188,7 +195,11 @@ fn copy_with_mirror_maker(
         file.display()
     );
     let mirror_maker = Subprocess::start("mirror-maker", &words(&line), target.folder.path())?;
-    backlog.watch_copy(target.server.address, &[target.server.task(), mirror_maker.task()])
+    backlog.watch_copy(
+        target.server.address,
+        &[target.server.task(), mirror_maker.task()],
+        WARM_UP_PERCENT,
+    )
 }
 
 /// A producer of the cluster itself writes 10 MB/s, with and without a first copy beside it.

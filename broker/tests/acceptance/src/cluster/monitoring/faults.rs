@@ -320,7 +320,7 @@ impl Trial<'_, '_> {
 
     /// The source of a mirror dies.
     fn dead_source(&mut self, secrets: &Secrets) -> Result<(), Failure> {
-        let program = self.cluster.ringlog_command(1).remove(0);
+        let program = self.cluster.program();
         let address = (sandbox::host(sandbox::CLIENTS), SOURCE_PORT).into();
         let folder = self.cluster.folder().to_path_buf();
         let line = format!(
