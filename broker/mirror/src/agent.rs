@@ -1,4 +1,4 @@
-//! One round of a mirror's agent. The [crate](crate) lists its steps.
+//! One round of a mirror's agent. The [crate] lists its steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -268,11 +268,12 @@ mod tests {
     #[test]
     fn a_vanished_group_is_awaited_only_while_its_coordinator_is_offline() {
         let status = &MirrorStatus::new("old".into(), BrokerReport::default());
+        let wanted = Regex::new("billing").unwrap();
         let earlier = BTreeSet::from(["billing".to_string()]);
         for (code, awaited) in [(ErrorCode::CoordinatorNotAvailable, 1), (ErrorCode::None, 0)] {
             let [source, target] = &mut [WithoutGroups(code), WithoutGroups(code)];
             let copier = OffsetCopier { source, target, status, round: OffsetsRound::default() };
-            let round = copier.run(&Regex::new("billing").unwrap(), &earlier).unwrap();
+            let round = copier.run(&wanted, &earlier).unwrap();
             assert_eq!((round.waits_for.len(), round.known.len()), (awaited, awaited));
         }
     }

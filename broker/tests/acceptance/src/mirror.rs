@@ -18,6 +18,7 @@ use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, eventually};
 use serde_json::Value;
 
+use self::source::Source;
 use crate::clients::install;
 use crate::cluster::harness::{Cluster, Kind, Options, Quorum, Topology, require, words};
 use crate::cluster::sandbox;
@@ -144,6 +145,28 @@ impl<'a> Tools<'a> {
     /// What Java's consumer reads from the `topics`, one line for each record.
     fn dump(&self, at: &str, isolation: &str, topics: &str) -> Result<String, Failure> {
         self.shop("dump", at, &format!("{isolation} {topics}"))
+    }
+}
+
+/// A source, and three nodes of Ringlog that mirror it.
+struct Trial<'a> {
+    tools: &'a Tools<'a>,
+    source: Source<'a>,
+    cluster: Cluster<'a>,
+    promises: &'a mut Promises,
+}
+
+impl Trial<'_> {
+    fn at_source(&self, line: &str) -> Result<String, Failure> {
+        self.tools.ringlog(&self.source.bootstrap(), line)
+    }
+
+    fn at_target(&self, line: &str) -> Result<String, Failure> {
+        self.tools.ringlog(&self.cluster.bootstrap(), line)
+    }
+
+    fn await_copy(&self, topics: &str) -> Result<(), Failure> {
+        self.tools.await_copy(&self.source.bootstrap(), &self.cluster.bootstrap(), topics)
     }
 }
 

@@ -9,8 +9,8 @@ use ringlog_testkit::load::Running;
 use ringlog_testkit::{Failure, eventually, http};
 
 use super::source::{Source, SourcePlan};
-use super::{Tools, compare};
-use crate::cluster::harness::{Cluster, Kind, require, words};
+use super::{Tools, Trial, compare};
+use crate::cluster::harness::{Kind, require, words};
 use crate::cluster::replicas;
 use crate::promises::Promises;
 
@@ -19,13 +19,6 @@ use crate::promises::Promises;
 const PROMOTION_KILLS_MS: [u64; 6] = [300, 4000, 6500, 7200, 7800, 8400];
 /// The same for a failover, which is sealed at once.
 const FAILOVER_KILLS_MS: [u64; 3] = [100, 600, 1200];
-
-struct Trial<'a> {
-    tools: &'a Tools<'a>,
-    source: Source<'a>,
-    cluster: Cluster<'a>,
-    promises: &'a mut Promises,
-}
 
 pub fn run(tools: &Tools<'_>, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "faults";
@@ -40,18 +33,6 @@ pub fn run(tools: &Tools<'_>, promises: &mut Promises) -> Result<(), Failure> {
 }
 
 impl Trial<'_> {
-    fn at_source(&self, line: &str) -> Result<String, Failure> {
-        self.tools.ringlog(&self.source.bootstrap(), line)
-    }
-
-    fn at_target(&self, line: &str) -> Result<String, Failure> {
-        self.tools.ringlog(&self.cluster.bootstrap(), line)
-    }
-
-    fn await_copy(&self, topics: &str) -> Result<(), Failure> {
-        self.tools.await_copy(&self.source.bootstrap(), &self.cluster.bootstrap(), topics)
-    }
-
     /// Creates a topic in the source, writes to it, and waits for the copy.
     fn add_topic(&self, topic: &str, options: &str) -> Result<(), Failure> {
         self.at_source(&format!("topic create {topic} {options}"))?;

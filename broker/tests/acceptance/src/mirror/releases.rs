@@ -8,8 +8,8 @@ use ringlog_testkit::process::{self, Subprocess};
 use ringlog_testkit::{Failure, eventually, http, kafka};
 
 use super::source::{PASSWORD, Source, SourcePlan};
-use super::{Tools, await_more, compare, numbers};
-use crate::cluster::harness::{Cluster, Kind, require, words};
+use super::{Tools, Trial, await_more, compare, numbers};
+use crate::cluster::harness::{Kind, require, words};
 use crate::cluster::replicas;
 use crate::connection::Connection;
 use crate::promises::Promises;
@@ -18,19 +18,11 @@ use crate::promises::Promises;
 const TOPICS: &str = "orders,ledger,table";
 const ISOLATION_LEVELS: [&str; 2] = ["read_uncommitted", "read_committed"];
 
-struct Trial<'a> {
-    tools: &'a Tools<'a>,
-    release: &'a str,
-    source: Source<'a>,
-    cluster: Cluster<'a>,
-    promises: &'a mut Promises,
-}
-
 pub fn run(tools: &Tools<'_>, release: &str, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "releases";
     println!("The source is Apache Kafka {release}.");
     let source = Source::start(tools, SourcePlan { release, ..SourcePlan::SINGLE })?;
-    let mut trial = Trial { tools, release, source, cluster: tools.start_cluster()?, promises };
+    let mut trial = Trial { tools, source, cluster: tools.start_cluster()?, promises };
     trial.fill_source()?;
     trial.at_target(&format!("mirror create old --topics .* {}", trial.source.flags()?))?;
     trial.at_target("mirror status old --wait")?;
@@ -48,20 +40,8 @@ pub fn run(tools: &Tools<'_>, release: &str, promises: &mut Promises) -> Result<
 }
 
 impl Trial<'_> {
-    fn at_source(&self, line: &str) -> Result<String, Failure> {
-        self.tools.ringlog(&self.source.bootstrap(), line)
-    }
-
-    fn at_target(&self, line: &str) -> Result<String, Failure> {
-        self.tools.ringlog(&self.cluster.bootstrap(), line)
-    }
-
-    fn await_copy(&self, topics: &str) -> Result<(), Failure> {
-        self.tools.await_copy(&self.source.bootstrap(), &self.cluster.bootstrap(), topics)
-    }
-
     fn compare(&mut self, what: &str, original: &str, copy: &str) {
-        compare(self.promises, &format!("{}: {what}", self.release), original, copy);
+        compare(self.promises, &format!("{}: {what}", self.source.release()), original, copy);
     }
 
     /// Writes with librdkafka, with a codec of its own.
@@ -103,7 +83,7 @@ impl Trial<'_> {
         })?;
         let status = self.tools.status(&self.cluster.bootstrap())?;
         let found = format!("{} {}", status["problems"], status["warnings"]);
-        let what = format!("{}: problems and warnings", self.release);
+        let what = format!("{}: problems and warnings", self.source.release());
         self.promises.row(&what, found.clone(), "none".into(), found == "[] []");
         Ok(())
     }
@@ -123,7 +103,7 @@ impl Trial<'_> {
             let first = partitions.iter().find(|found| found.topic == topic && found.index == 0);
             let leader = first.and_then(|first| first.leader).ok_or("the copy has no leader")?;
             let copy = batches(Connection::open(self.cluster.address(leader))?, topic)?;
-            let what = format!("{}: the bytes of {topic}-0", self.release);
+            let what = format!("{}: the bytes of {topic}-0", self.source.release());
             self.promises.row(&what, copy.len().to_string(), "equal".into(), original == copy);
         }
         Ok(())
@@ -179,7 +159,7 @@ impl Trial<'_> {
 
         let distinct = BTreeSet::from_iter(read.iter().copied());
         let differing = distinct.symmetric_difference(&written.into_iter().collect()).count();
-        let what = |text| format!("{}: cut-over, records {text}", self.release);
+        let what = |text| format!("{}: cut-over, records {text}", self.source.release());
         self.promises.exactly(&what("missed or read although aborted"), differing as u64, 0);
         self.promises.exactly(&what("read twice"), (read.len() - distinct.len()) as u64, 0);
 
@@ -204,7 +184,7 @@ impl Trial<'_> {
         grep.args(["--recursive", "--files-with-matches", PASSWORD]).arg(self.cluster.folder());
         let files = process::everything_of(&mut grep)?.1.lines().count();
         let found = files + printed.matches(PASSWORD).count();
-        let what = format!("{}: files and outputs with the password", self.release);
+        let what = format!("{}: files and outputs with the password", self.source.release());
         self.promises.exactly(&what, found as u64, 0);
         Ok(())
     }

@@ -123,6 +123,10 @@ impl<'a> Source<'a> {
         Ok(format!("--source {} --source-config {file}", self.address(1, Port::Secured)))
     }
 
+    pub fn release(&self) -> &str {
+        self.plan.release
+    }
+
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }

@@ -76,12 +76,15 @@ async fn exercise(story: Story) {
     assert_eq!(lost, 0, "batches that a consumer has seen are gone");
 }
 
-fn mirrored_batches(index: i32, batches: Vec<Vec<u8>>) -> impl Iterator<Item = (i32, Vec<u8>)> {
+/// The index of a partition, and the bytes of one of its batches.
+type PartitionBatch = (i32, Vec<u8>);
+
+fn mirrored_batches(index: i32, batches: Vec<Vec<u8>>) -> impl Iterator<Item = PartitionBatch> {
     batches.into_iter().map(move |batch| (index, batch))
 }
 
 /// Reads the copy, and tries to write to it.
-async fn watch(mirrored: Mirrored, seen: Rc<RefCell<BTreeSet<(i32, Vec<u8>)>>>) {
+async fn watch(mirrored: Mirrored, seen: Rc<RefCell<BTreeSet<PartitionBatch>>>) {
     while mirrored.phase() != Some(TopicPhase::Promoted) {
         let index = sim::random().pick(&Vec::from_iter(mirrored.source.partitions()));
         if let Some(mut batches) = mirrored.try_read(index).await {
