@@ -37,6 +37,10 @@ pub mod tls;
 mod trial;
 mod verdicts;
 
+/// The warning for a case whose rounds have ended at the limit of `--decide-within`.
+const OUT_OF_TIME: &str = "The time was used up without a verdict. Give a longer --decide-within, \
+                           or use a quieter machine.";
+
 /// The options of a comparison.
 #[derive(Debug, Default, Args)]
 pub struct CompareArguments {
@@ -78,8 +82,8 @@ pub struct CompareArguments {
     /// more until the rate or the p99 has a verdict]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: Option<u16>,
-    /// Begin no further round of a workload at one rate after this time. If the main figures are
-    /// still undecided, the exit code is 3 [default: 6 times as long as the first 5 rounds]
+    /// Add no round to the first 5 of a workload at one rate after this time. If a main figure
+    /// still has no verdict, the exit code is 3 [default: 6 times as long as the first 5 rounds]
     #[arg(long, value_name = "TIME", value_parser = parse_seconds, conflicts_with = "rounds")]
     decide_within: Option<f64>,
     /// Load each running broker for at least this long before a workload's first round, and then
@@ -258,8 +262,6 @@ struct Comparison<'a> {
     configurations: &'a [Configuration],
     folder: PathBuf,
     results: ComparisonResults,
-    /// Whether a case has used up its time without a verdict.
-    is_out_of_time: bool,
 }
 
 impl<'a> Comparison<'a> {
@@ -269,7 +271,7 @@ impl<'a> Comparison<'a> {
         folder: PathBuf,
         results: ComparisonResults,
     ) -> Self {
-        Comparison { arguments, configurations, folder, results, is_out_of_time: false }
+        Comparison { arguments, configurations, folder, results }
     }
 
     /// Makes all runs, and writes the page.
@@ -301,11 +303,15 @@ impl<'a> Comparison<'a> {
             && !interrupt::was_asked();
         let lacks_rate = results.searches.iter().any(|row| row.search.rate().is_none())
             || self.arguments.has_search() && results.searches.is_empty();
+        // Whoever gives `--rounds` or `--log` has asked for figures, and not for a verdict.
+        let has_two_sides = results.cases.iter().any(|case| case.rows.len() > 1);
+        let owes_verdict = self.arguments.fail_if_worse
+            || has_two_sides && self.arguments.rounds.is_none() && self.arguments.log.is_empty();
         if results.has_failures() {
             RunStatus::Failed
         } else if self.arguments.fail_if_worse && is_worse {
             RunStatus::Worse
-        } else if self.arguments.fail_if_worse && !is_judged || lacks_rate || self.is_out_of_time {
+        } else if owes_verdict && !is_judged || lacks_rate {
             RunStatus::Missed
         } else {
             RunStatus::Success
@@ -401,7 +407,7 @@ impl<'a> Comparison<'a> {
         let mut rounds = first_rounds;
         while self.needs_more_rounds(case) {
             let Some(left) = limit.checked_sub(began.elapsed()) else {
-                self.give_up(&order, case, rounds);
+                self.give_up(&order, case);
                 break;
             };
             rounds += 1;
@@ -425,14 +431,10 @@ impl<'a> Comparison<'a> {
             && case.is_some_and(metrics::is_undecided)
     }
 
-    fn give_up(&mut self, order: &[&Configuration], (workload, rate): (&str, u64), rounds: usize) {
-        self.is_out_of_time = true;
-        let warning = format!(
-            "The time was used up after {rounds} rounds, without a verdict. Give a longer \
-             --decide-within, or use a quieter machine."
-        );
+    fn give_up(&mut self, order: &[&Configuration], (workload, rate): (&str, u64)) {
         for configuration in order {
-            self.results.row(workload, rate, &configuration.label).warnings.insert(warning.clone());
+            let row = self.results.row(workload, rate, &configuration.label);
+            row.warnings.insert(OUT_OF_TIME.into());
         }
     }
 
@@ -483,6 +485,8 @@ impl<'a> Comparison<'a> {
             say!("{name}: {label}");
             let measured = self.measure(configuration, options);
             let row = self.results.row(workload, rate, label);
+            // With `--extend`, a case that an earlier comparison has given up gets new time.
+            row.warnings.remove(OUT_OF_TIME);
             row.warnings.extend(configuration.warnings.clone());
             match measured {
                 Ok(round) => row.add(round),

@@ -20,7 +20,7 @@ pub enum RunStatus {
     Success = 0,
     /// A run or a check has failed.
     Failed = 1,
-    /// The rate was missed, a search has found no rate, or `--fail-if-worse` could not judge.
+    /// The rate was missed, a search has found no rate, or a comparison has no verdict.
     Missed = 3,
     /// `--fail-if-worse` has found a regression.
     Worse = 4,

@@ -30,14 +30,14 @@ impl Site {
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     }
 
-    /// Sends the program a signal once its load has arrived.
-    fn interrupt(&self, line: &str, signal: Signal) -> String {
+    /// Sends the program a signal once its load has arrived. It must then exit with `code`.
+    fn interrupt(&self, line: &str, signal: Signal, code: i32) -> String {
         let mut child = self.start(line);
         while self.0.state().batches.is_empty() && child.try_wait().unwrap().is_none() {
             std::thread::sleep(Duration::from_millis(10));
         }
         kill_process(Pid::from_child(&child), signal).unwrap();
-        output(child, 0)
+        output(child, code)
     }
 }
 
@@ -53,8 +53,11 @@ pub fn output(child: Child, code: i32) -> String {
 fn a_run_that_is_stopped_reports_what_it_has_and_cleans_up() {
     for signal in [Signal::INT, Signal::TERM] {
         let site = Site::new();
-        let json = site
-            .interrupt("run single --fixed-batches --duration 600 --json --hdr-log log", signal);
+        let json = site.interrupt(
+            "run single --fixed-batches --duration 600 --json --hdr-log log",
+            signal,
+            0,
+        );
         let report: RunReport = serde_json::from_str(&json).unwrap();
         assert!(report.stopped && report.work.messages > 0 && site.0.state().topic.is_none());
         let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
@@ -107,7 +110,8 @@ fn the_exit_code_says_what_happened() {
 fn a_comparison_leaves_its_page_after_a_failure_and_after_ctrl_c() {
     let site = Site::new();
     let page = |number| site.1.path().join(format!("ringlog-compare-{number}/index.html"));
-    let text = site.interrupt("compare --with broker=HERE --with warmup=0 --rate 1k", Signal::INT);
+    let text =
+        site.interrupt("compare --with broker=HERE --with warmup=0 --rate 1k", Signal::INT, 0);
     assert_has(&text, "The run was stopped early");
     assert_has(&std::fs::read_to_string(page(1)).unwrap(), "\"curve\":[");
     site.0.state().batch_errors.push_back(ErrorCode::InvalidRecord);
@@ -260,10 +264,24 @@ fn a_comparison_adds_rounds_until_it_has_a_verdict_or_says_that_it_has_none() {
                 --partitions 1 --output out";
     let child = site.start(line).wait_with_output().unwrap();
     let text = String::from_utf8([child.stdout, child.stderr].concat()).unwrap();
-    let is_undecided = text.lines().any(|it| it.starts_with("| rate") && it.contains("undecided"));
-    assert_eq!(child.status.code(), Some(if is_undecided { 3 } else { 0 }), "{text}");
-    assert_eq!(text.contains("The time was used up after"), is_undecided, "{text}");
+    let rate_is = |verdict| text.lines().any(|it| it.starts_with("| rate") && it.contains(verdict));
+    let is_undecided = rate_is("undecided");
+    let code = if is_undecided || rate_is("not judged") { 3 } else { 0 };
+    assert_eq!(child.status.code(), Some(code), "{text}");
+    assert_eq!(text.contains("The time was used up"), is_undecided, "{text}");
     assert!(!is_undecided || text.contains("further round 6"), "{text}");
+}
+
+#[test]
+fn a_comparison_that_ends_without_a_verdict_is_no_success() {
+    let line = "compare --vary broker=a@HERE,b@HERE --warmup=0 --rate 1k";
+    Site::new().interrupt(line, Signal::INT, 3);
+
+    // Without acknowledgements, no number of rounds gives a verdict on the p99.
+    let line = format!("{line} --acks 0 --messages 16 --producers 1 --partitions 1");
+    let site = Site::new();
+    assert_has(&output(site.start(&line), 3), "there is no acknowledgement to wait for");
+    output(site.start(&format!("{line} --rounds 1")), 0);
 }
 
 #[test]

@@ -106,13 +106,13 @@ fn parts(arguments: &Arguments) -> Result<Vec<Part<'_>>, Failure> {
     Ok(parts)
 }
 
-/// Adds a part to the report in `output`. Returns whether all runs have succeeded.
+/// Adds a part to the report in `output`. Returns the worst status of its comparisons.
 fn measure(
     arguments: &Arguments,
     workspace: &Workspace,
     part: &Part<'_>,
     output: &Path,
-) -> Result<bool, Failure> {
+) -> Result<RunStatus, Failure> {
     let folder = TemporaryFolder::new(workspace.work(), "perf")?;
     let tls = part.has_tls.then(|| TlsSetup::create(folder.path())).transpose()?;
     let mut settings = KAFKA_SETTINGS.to_vec();
@@ -121,6 +121,7 @@ fn measure(
     let kafka =
         Kafka::fetch(workspace)?.start_cluster(folder.path(), &ports, SERVER_CPU, &settings)?;
 
+    let mut worst = RunStatus::Success;
     for workload in part.workloads.iter().take_while(|_| !interrupt::was_asked()) {
         let mut command = Command::new(workspace.binaries().join("ringlog-loadgen"));
         command.args(["compare", workload.name, "--data-dir"]).arg(folder.path());
@@ -134,12 +135,14 @@ fn measure(
         };
         command.arg(format!("--vary=broker=Kafka@{},Ringlog@ringlog", kafka[0].address));
         let status = command.args(options_of(arguments, part, workload)).status()?;
-        // That no rate meets the goal is a result too.
-        if !status.success() && status.code() != Some(RunStatus::Missed as i32) {
-            return Ok(false);
+        if status.code() == Some(RunStatus::Missed as i32) {
+            // A missing rate or verdict is no reason to leave out the other workloads.
+            worst = RunStatus::Missed;
+        } else if !status.success() {
+            return Ok(RunStatus::Failed);
         }
     }
-    Ok(true)
+    Ok(worst)
 }
 
 /// The options of `compare` that say how a workload is measured.
@@ -167,12 +170,15 @@ fn compare(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let output = create_folder(arguments.output.as_deref())?;
     // After Ctrl-C, this process waits for the page and then deletes Kafka's data.
     interrupt::watch()?;
+    let mut code = ExitCode::SUCCESS;
     for part in parts.iter().take_while(|_| !interrupt::was_asked()) {
-        if !measure(arguments, &workspace, part, &output)? {
-            return Ok(ExitCode::FAILURE);
+        match measure(arguments, &workspace, part, &output)? {
+            RunStatus::Success => {}
+            RunStatus::Missed => code = ExitCode::from(RunStatus::Missed as u8),
+            RunStatus::Failed | RunStatus::Worse => return Ok(ExitCode::FAILURE),
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(code)
 }
 
 fn main() -> ExitCode {

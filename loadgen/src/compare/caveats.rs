@@ -41,6 +41,8 @@ pub struct Caveats {
     pub sentences: Vec<String>,
     /// The figures that get no verdict.
     pub withheld: Vec<MetricKind>,
+    /// The figures that get no verdict until further rounds have outweighed the disturbed ones.
+    pub postponed: Vec<MetricKind>,
 }
 
 impl Caveats {
@@ -76,6 +78,17 @@ impl Caveats {
         self.sentences.push(sentence.into());
     }
 
+    /// Adds a caveat if most rounds were `disturbed`, which is a share from 0 to 1.
+    /// If some rounds were spared, the cause may be a passing neighbour, so more rounds can help.
+    fn add_noise(&mut self, disturbed: f64, kinds: &[MetricKind], sentence: String) {
+        if disturbed == 1.0 {
+            self.add(kinds, sentence);
+        } else if disturbed > 0.5 {
+            self.postponed.extend(kinds);
+            self.sentences.push(sentence);
+        }
+    }
+
     fn check_runs(&mut self, rate: u64, mut rows: [&ResultRow; 2]) {
         for row @ ResultRow { label, .. } in rows {
             if share(row, |it| it.is_rate_missed) > 0.0 {
@@ -96,26 +109,22 @@ impl Caveats {
                     format!("The disks of {label} could not bear its rate for long."),
                 );
             }
-            if share(row, |it| it.is_emulation_late) > 0.5 {
-                self.add(&[Rate, Tail, Consuming], format!("The emulation has delayed {label}."));
-            }
+            let why = format!("The emulation has delayed {label}.");
+            self.add_noise(share(row, |it| it.is_emulation_late), &[Rate, Tail, Consuming], why);
         }
         // A generator that holds back the winner makes a difference smaller, but not wrong.
         rows.sort_by(|one, other| {
             median(one, BenchmarkRound::rate).total_cmp(&median(other, BenchmarkRound::rate))
         });
         let [slower, _] = rows;
-        if share(slower, |it| it.is_generator_saturated) > 0.5 {
-            let why = format!("The generator may have been the limit of {}.", slower.label);
-            self.add(&[Rate, Median, Tail, Consuming], why);
-        }
+        let why = format!("The generator may have been the limit of {}.", slower.label);
+        let saturated = share(slower, |it| it.is_generator_saturated);
+        self.add_noise(saturated, &[Rate, Median, Tail, Consuming], why);
         let p99 = |round: &BenchmarkRound| round.percentile(round.tag(), 0.99).unwrap_or(0.0);
         rows.sort_by(|one, other| median(one, p99).total_cmp(&median(other, p99)));
         let [_, later] = rows;
-        if share(later, RunReport::is_generator_late) > 0.5 {
-            let why = format!("The generator caused much of the p99 of {}.", later.label);
-            self.add(&[Tail, Consuming], why);
-        }
+        let why = format!("The generator caused much of the p99 of {}.", later.label);
+        self.add_noise(share(later, RunReport::is_generator_late), &[Tail, Consuming], why);
         let [one, other] = rows.map(|row| median(row, |round| round.in_flight));
         if rate == 0 && one.max(other) > QUEUE_RATIO_MAX * one.min(other) {
             let why = "One side had more messages in flight, so compare latency at a --rate.";

@@ -187,6 +187,7 @@ pub fn cell(case: &BenchmarkCase, row: &ResultRow, metric: &MetricColumn) -> Tab
         }
         _ if lacks_rounds || caveats.withheld.contains(&kind) => ComparisonVerdict::Withheld,
         None => ComparisonVerdict::Unjudged,
+        Some(_) if caveats.postponed.contains(&kind) => ComparisonVerdict::Undecided,
         Some(RatioFinding::Undecided) => ComparisonVerdict::Undecided,
         Some(RatioFinding::Level) => ComparisonVerdict::Level,
         Some(RatioFinding::Higher) if kind == MetricKind::Rate => ComparisonVerdict::Better,

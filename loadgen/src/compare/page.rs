@@ -369,7 +369,7 @@ pub fn write(results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Erro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compare::metrics::{P99, is_judged, number};
+    use crate::compare::metrics::{P99, is_judged, is_undecided, number};
     use crate::compare::results::BenchmarkRound;
     use crate::measure::hdr_log::{HistogramInterval, LoggedHistograms};
     use crate::measure::meter::{MILLISECOND, histogram};
@@ -439,6 +439,31 @@ mod tests {
         assert!(is_judged(|_| {}));
         assert!(!is_judged(|it| it.intervals.truncate(1)));
         assert!(!is_judged(|it| it.report.are_disks_behind = true));
+    }
+
+    #[test]
+    fn disturbed_rounds_call_for_more_rounds_unless_all_were_disturbed() {
+        for (rounds, disturbed, expected) in [
+            (5, 2, ComparisonVerdict::Worse),
+            (5, 3, ComparisonVerdict::Undecided),
+            (6, 3, ComparisonVerdict::Worse),
+            (5, 5, ComparisonVerdict::Withheld),
+        ] {
+            let mut results = ComparisonResults::default();
+            for round in 0..rounds {
+                let mut slow = log(0.5);
+                slow.report.is_generator_saturated = round < disturbed;
+                results.row("w", 1000, "a").add(BenchmarkRound::merge(&[log(1.0)]));
+                results.row("w", 1000, "b").add(BenchmarkRound::merge(&[slow]));
+            }
+            let case = &results.cases[0];
+            assert_eq!(
+                cell(case, &case.rows[1], &P99).verdict,
+                expected,
+                "{disturbed} of {rounds}"
+            );
+            assert_eq!(is_undecided(case), expected == ComparisonVerdict::Undecided);
+        }
     }
 
     #[test]

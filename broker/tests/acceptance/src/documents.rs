@@ -4,7 +4,7 @@
 //! The suite reads a page as a person would:
 //!
 //! - It types each `sh` block, and each `$` line of a `console` block, into one shell. Every
-//!   command must succeed.
+//!   command must succeed. A comparison may also end without a verdict, as on a busy machine.
 //! - The other lines of a `console` block, and a following `text` block, must appear in the output.
 //!   A `…` stands for any text.
 //! - A command in [`SERVERS`] keeps its terminal until the page says "Ctrl-C".
@@ -39,6 +39,8 @@ case $1 in
 run) exec target/release/ringlog ;;
 esac
 ";
+/// The exit code of a comparison that has no verdict.
+const NO_VERDICT: u8 = 3;
 /// The shell prints this line after each block.
 const BLOCK_DONE: &str = "-- the block is done --";
 /// How long one block may take. This only ends a run that hangs; a block can include a full build.
@@ -129,6 +131,11 @@ impl Terminal {
         let input = self.shell.stdin.as_mut().ok_or("the terminal is closed")?;
         if is_server {
             writeln!(input, "exec {commands}")?;
+        } else if commands.contains("ringlog-loadgen compare ") {
+            writeln!(
+                input,
+                "{commands} </dev/null || (($? == {NO_VERDICT}))\necho '{BLOCK_DONE}'"
+            )?;
         } else {
             writeln!(input, "{{ {commands}\n}} </dev/null\necho '{BLOCK_DONE}'")?;
         }
