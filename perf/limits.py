@@ -53,8 +53,8 @@ def measure_workload(workload, folder):
     with server(RINGLOG, "--shards=1", f"--cpus={SERVER_CPU}", "--data-dir", folder, ready="serving"):
         options = [f"--duration={SECONDS}", f"--cpus={CLIENT_CPU}", "--sync-disks", "--json"]
         report = json.loads(output_of(LOADGEN, "run", workload, *options))
-    # The broker can leave a backlog in the page cache, and `fio` cannot. So the volume counts only
-    # what the disk could have followed.
+    # The broker can leave a backlog in the page cache, and `fio` cannot. If the disk has fallen
+    # behind, the sustained rate is what it could have followed.
     sustained_share = report["sustained_rate"] / report["messages_per_second"]
     report["megabytes_per_second"] *= sustained_share
     return report
