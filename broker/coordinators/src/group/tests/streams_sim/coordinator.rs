@@ -29,8 +29,8 @@ impl Sim {
         assert_eq!(bytes + self.groups.offsets.bytes(), self.groups.bytes(), "groups are weighed");
         // After a load, the reserve comes on top of the loaded state.
         let reachable = |limit: usize| {
-            let after_load = (self.loaded_bytes + limit / 5).min(2 * limit);
-            crate::memory::with_reserve(limit).max(after_load)
+            let reserve = crate::memory::with_reserve(limit) - limit;
+            (self.loaded_bytes.max(limit) + reserve).min(2 * limit)
         };
         let bytes_max = self.memory_limit.map_or(32 << 20, reachable);
         assert!(self.groups.bytes() <= bytes_max, "memory is bounded");
