@@ -319,9 +319,14 @@ fn unfinished_frames_are_bounded_together() {
     let before = eventually("the pool is prefaulted", || {
         let earlier = resident_bytes();
         std::thread::sleep(Duration::from_millis(500));
-        let mut threads = broker.task().threads().unwrap().into_iter();
-        let is_asleep = threads.any(|it| it.read("stat").contains("(ringlog-memory) S"));
-        (is_asleep && resident_bytes() < earlier + (1 << 20)).then_some(earlier)
+        // Each pool has such a thread. On a busy machine, it can wait long for a core, or pause
+        // in the middle of its work.
+        let mut threads = broker.task().threads().unwrap();
+        threads.retain(|thread| thread.read("comm").trim() == "ringlog-memory");
+        let is_done = threads.iter().all(|thread| {
+            thread.read("stat").contains(") S ") && !thread.read("wchan").contains("nanosleep")
+        });
+        (is_done && resident_bytes() < earlier + (1 << 20)).then_some(earlier)
     });
     // 40 connections each send 4 MiB of a frame that never ends. Only one is read at a time.
     let begun = vec![1; 4 << 20];
