@@ -140,17 +140,19 @@ impl<M: ChunkAllocator> Log<M> {
         let segment = &mut self.segments[index];
         let path = self.dir.join(segment.log_name());
         at(&path, disk.truncate(&path, position))?;
+        // Indexes that are only on the disk are emptied. The reopening builds them anew.
+        let (mut offset_index, mut time_index) = (Vec::new(), Vec::new());
         if segment.loaded().is_some() {
-            let base = segment.base_offset;
             let indexes = segment.indexes_mut();
             indexes.truncate_to(end);
-            let files = [("index", indexes.offset.encode()), ("timeindex", indexes.time.encode())];
-            for (suffix, bytes) in files {
-                // An entry behind the cut would make recovery read the whole segment again.
-                let path = self.dir.join(file_name(base, suffix));
-                if disk.size(&path).is_ok_and(|size| size > bytes.len() as u64) {
-                    at(&path, disk.replace(&path, &bytes))?;
-                }
+            (offset_index, time_index) = (indexes.offset.encode(), indexes.time.encode());
+        }
+        for (suffix, bytes) in [("index", offset_index), ("timeindex", time_index)] {
+            // An entry behind the cut would make recovery read the whole segment again, or take
+            // the segment's next bytes for flushed ones.
+            let path = self.dir.join(file_name(segment.base_offset, suffix));
+            if disk.size(&path).is_ok_and(|size| size > bytes.len() as u64) {
+                at(&path, disk.replace(&path, &bytes))?;
             }
         }
         Ok(end)

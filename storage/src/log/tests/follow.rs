@@ -209,6 +209,24 @@ fn a_wide_gap_behind_an_empty_segment_is_crossed_after_a_truncation() {
     }
 }
 
+/// Recovery takes a time index with entries as proof that its segment was flushed.
+#[test]
+fn a_truncation_empties_the_indexes_of_a_closed_segment_that_it_empties() {
+    let mut bench = Bench::new(config());
+    for offset in 0..3 {
+        replicate(&mut bench, offset, 1).expect("appended");
+        bench.log().roll_now();
+        bench.settle();
+    }
+    bench.open(config(), RecoveryHint { recovery_point: 3, ..CRASHED }).expect("it opens");
+    assert!(bench.log().segments[1].loaded().is_none(), "its indexes are only on the disk");
+    let timeindex = Path::new(DIR).join("00000000000000000001.timeindex");
+    assert_eq!(bench.disk.size(&timeindex), Ok(12));
+
+    bench.log.as_mut().expect("open").truncate_to(&mut bench.disk, 1).expect("truncated");
+    assert_eq!(bench.disk.size(&timeindex), Ok(0));
+}
+
 #[test]
 fn a_truncation_that_drops_no_batch_reports_damage_too() {
     let mut bench = Bench::new(config());
