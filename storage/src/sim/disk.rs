@@ -40,7 +40,7 @@ pub struct SimDisk {
     pub(super) volume: Volume,
     pub(super) random: Random,
     pub(super) queue: super::queue::Queue,
-    stale: bool,
+    pub(super) stale: bool,
     pub(super) stopped: bool,
     faults: Vec<(FaultPoint, Fault)>,
     calls: u64,

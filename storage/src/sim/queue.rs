@@ -255,7 +255,13 @@ impl SimDisk {
             }
             DiskOpKind::BufferedWrite { at, parts, .. } => {
                 let bytes = parts.concat();
-                let count = self.random.index(bytes.len() + 1);
+                let mut count = self.random.index(bytes.len() + 1);
+                // The kernel copies whole pages, so no page has both new bytes and those of a
+                // recycled block. Such a page could join a new base offset to an old batch, whose
+                // CRC does not cover the offset. Over zeros, a cut at any byte tests more.
+                if self.stale {
+                    count -= count % BLOCK_BYTES as usize;
+                }
                 if let Some(node) = node {
                     self.volume.files[node].write(at as usize, &bytes[..count]);
                 }
