@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::producer::ProducerError;
+use crate::sim::Crash;
 
 #[test]
 fn offsets_are_dense_and_stamped() {
@@ -115,6 +116,31 @@ fn a_log_opens_its_file_without_a_flush_of_its_directory() {
             matches!(kind, DiskOpKind::Create { durable: false, ordered: false, .. }),
             "{hint:?}"
         );
+    }
+}
+
+/// Recovery would take a log without its first segment for the work of retention.
+#[test]
+fn a_power_loss_never_leaves_the_second_segment_without_the_first() {
+    let config = || LogConfig { segment_bytes: 4096, ..config() };
+    // The seed decides which of the unflushed names survive.
+    for seed in 0..200 {
+        let mut bench = Bench::new(config());
+        bench.disk = SimDisk::new(seed);
+        bench.open(config(), CRASHED).expect("a new log opens");
+        bench.append(2, 3000);
+        // Only the files are created, so no flush of records makes a name durable.
+        for _ in 0..2 {
+            let is_create = |op: &DiskOp<_>| matches!(op.kind, DiskOpKind::Create { .. });
+            let create = bench.take().into_iter().find(is_create).expect("a file is missing");
+            bench.disk.submit(create);
+            let done = bench.disk.step().expect("the op is waiting");
+            bench.log().done(done);
+        }
+        bench.disk.crash(Crash::Power);
+        let files = bench.files();
+        let has = |name| files.iter().any(|file| file.starts_with(name));
+        assert!(has(".log") || !has("1.log"), "seed {seed}: {files:?}");
     }
 }
 
