@@ -121,8 +121,8 @@ install_go_and_node() {
     has_new_go
 }
 
-# The commit of the last release, from which the upgrade is tested. This is version 0.5.0.
-last_release=${RINGLOG_UPGRADE_FROM:-b5c6d4859318}
+# The commit of the last release, from which the upgrade is tested. This is version 0.6.0.
+last_release=${RINGLOG_UPGRADE_FROM:-4f7955e9f259}
 old_version=(--from "$last_release")
 [[ ! -f $last_release ]] || old_version=(--old "$last_release")
 
