@@ -258,7 +258,8 @@ impl SimDisk {
                 let mut count = self.random.index(bytes.len() + 1);
                 // The kernel copies whole pages, so no page has both new bytes and those of a
                 // recycled block. Such a page could join a new base offset to an old batch, whose
-                // CRC does not cover the offset. Over zeros, a cut at any byte tests more.
+                // CRC does not cover the offset. Zeros cannot look like a batch, so a disk without
+                // recycled blocks may cut the write at any byte.
                 if self.stale {
                     count -= count % BLOCK_BYTES as usize;
                 }
