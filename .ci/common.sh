@@ -122,7 +122,7 @@ install_go_and_node() {
 }
 
 # The commit of the last release, from which the upgrade is tested. This is version 0.6.0.
-last_release=${RINGLOG_UPGRADE_FROM:-d9796e872866}
+last_release=${RINGLOG_UPGRADE_FROM:-2587cee9f1be}
 old_version=(--from "$last_release")
 [[ ! -f $last_release ]] || old_version=(--old "$last_release")
 
