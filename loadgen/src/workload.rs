@@ -156,7 +156,7 @@ struct WorkloadFile {
 fn read(name: &str) -> anyhow::Result<WorkloadFile> {
     let text = match BUILT_IN.iter().find(|workload| workload.0 == name) {
         Some((_, text)) => text.to_string(),
-        None => std::fs::read_to_string(name).map_err(|error| {
+        None => std::fs::File::open(name).and_then(ringlog_wire::text::read).map_err(|error| {
             anyhow!("{error}. `ringlog-loadgen workloads` lists the built-in workloads")
         })?,
     };

@@ -64,6 +64,23 @@ fn a_file_of_the_openmessaging_benchmark_is_read() {
 }
 
 #[test]
+fn a_file_that_windows_has_saved_is_read_alike() {
+    let folder = TemporaryFolder::empty();
+    for (name, text) in [("a.yaml", "topics: 3\nproducerRate: 7\n"), ("a.toml", "rate = 7\n")] {
+        let read = |bytes: &[u8]| {
+            format!(
+                "{:?}",
+                resolve(&[], &[folder.write(name, bytes).display().to_string()]).unwrap()
+            )
+        };
+        let saved = format!("\u{feff}{}\r\n", text.replace('\n', "\r\n"));
+        let wide = Vec::from_iter(saved.encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(read(saved.as_bytes()), read(text.as_bytes()));
+        assert_eq!(read(&wide), read(text.as_bytes()));
+    }
+}
+
+#[test]
 fn what_is_wrong_in_a_file_is_named() {
     let folder = TemporaryFolder::empty();
     for (name, text, expected) in [

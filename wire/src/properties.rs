@@ -5,9 +5,9 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
+use crate::text;
+
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
-/// Some editors put these bytes at the start of a file.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// An entry has a malformed `\u` escape.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,8 +20,7 @@ pub type Pair = Result<(String, String), InvalidEscape>;
 
 /// Returns the entries of a file in their order, each with the number of its first line.
 pub fn parse(bytes: &[u8]) -> Vec<(usize, Pair)> {
-    let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
-    parse_text(&bytes.iter().copied().map(char::from).collect::<String>())
+    parse_text(&text::unmarked(bytes).into_iter().map(char::from).collect::<String>())
 }
 
 /// Like [`parse`], for a file whose characters are decoded already.
@@ -33,17 +32,37 @@ pub fn parse_text(text: &str) -> Vec<(usize, Pair)> {
         if line.starts_with(['#', '!']) {
             continue;
         }
-        let mut joined = line.to_string();
-        // An odd number of backslashes at the end continues the entry on the next line.
-        while joined.chars().rev().take_while(|last| *last == '\\').count() % 2 == 1 {
-            joined.pop();
-            joined.extend(lines.next().map(|(_, line)| line));
-        }
+        let joined = continued(line, lines.by_ref().map(|(_, line)| line));
         if !joined.is_empty() {
             entries.push((number, split(&joined)));
         }
     }
     entries
+}
+
+/// The value that `text` stands for when it is written behind `key=` in a file. A line break
+/// without a backslash would end the entry there. Here it stays in the value, as PEM needs it.
+///
+/// # Errors
+/// The text has a malformed escape.
+pub fn parse_value(text: &str) -> Result<String, InvalidEscape> {
+    let mut lines = text.lines();
+    let mut joined = Vec::new();
+    while let Some(line) = lines.next() {
+        joined.push(continued(line, lines.by_ref()));
+    }
+    unescape(&mut joined.join("\n").chars().peekable(), |_| false)
+}
+
+/// `line`, with those of the `following` lines that continue it.
+fn continued<'a>(line: &str, mut following: impl Iterator<Item = &'a str>) -> String {
+    let mut joined = line.to_string();
+    // An odd number of backslashes at the end continues the entry on the next line.
+    while joined.chars().rev().take_while(|last| *last == '\\').count() % 2 == 1 {
+        joined.pop();
+        joined.extend(following.next().map(|line| line.trim_start_matches(BLANKS)));
+    }
+    joined
 }
 
 /// The key ends at the first `=`, `:` or blank that is not escaped.
@@ -85,7 +104,17 @@ fn unescape(
 
 #[cfg(test)]
 mod tests {
-    use super::parse;
+    use super::{parse, parse_value};
+
+    #[test]
+    fn a_value_by_itself_follows_the_rules_of_a_file() {
+        assert_eq!(
+            parse_value("A required \\\r\n  b=\"\\u00e9\\\\\";\n").unwrap(),
+            "A required b=\"é\\\";"
+        );
+        assert_eq!(parse_value("-----BEGIN\nabc").unwrap(), "-----BEGIN\nabc");
+        assert!(parse_value(r"C:\users").is_err());
+    }
 
     #[track_caller]
     fn check(bytes: &[u8], expected: &[(usize, &str, &str)]) {

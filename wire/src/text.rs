@@ -1,7 +1,35 @@
-//! Shortens text that may have characters of several bytes.
+//! Reads the text that people have saved, and shortens text that may have characters of several
+//! bytes.
 //!
 //! Slicing a string at a byte that lies inside a character panics, and clients choose most of the
 //! names that a broker handles. So the lints forbid `&text[..n]` and its relatives.
+
+use std::io::{self, Read};
+
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
+/// Reads a text file. Every file that a person writes for Ringlog goes through this function.
+///
+/// A byte order mark is dropped, and text that it marks as UTF-16 becomes UTF-8. Input without a
+/// mark passes unchanged.
+pub fn reader(file: impl Read) -> impl Read {
+    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(file)
+}
+
+/// All that [`reader`] makes of `file`.
+///
+/// # Errors
+/// The file cannot be read, or is not UTF-8.
+pub fn read(file: impl Read) -> io::Result<String> {
+    io::read_to_string(reader(file))
+}
+
+/// Like [`read`], for a file that is in memory and need not be UTF-8.
+pub fn unmarked(file: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(file.len());
+    reader(file).read_to_end(&mut bytes).expect("reading from memory cannot fail");
+    bytes
+}
 
 /// The longest start of `text` that has at most `bytes_max` bytes.
 pub fn prefix(text: &str, bytes_max: usize) -> &str {
@@ -22,6 +50,14 @@ pub fn split_before(text: &str, is_end: impl Fn(char) -> bool) -> (&str, &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_the_text() {
+        for file in [&b"\xc3\xa9\n"[..], b"\xef\xbb\xbf\xc3\xa9\n", b"\xff\xfe\xe9\0\n\0"] {
+            assert_eq!(read(file).unwrap(), "é\n");
+        }
+        assert_eq!(unmarked(b"\xe9\0\xff"), b"\xe9\0\xff");
+    }
 
     #[test]
     fn a_text_is_cut_between_characters() {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
 use regex::Regex;
-use ringlog_wire::properties;
+use ringlog_wire::{properties, text};
 
 use crate::error::{InvalidValue, invalid};
 use crate::origin::ConfigReport;
@@ -135,8 +135,8 @@ fn look_up(
     if parameter("allowed.paths").is_some_and(|allowed| !allowed.items().any(is_within)) {
         return Err(invalid!("the provider's allowed.paths do not include this file"));
     }
-    let bytes = std::fs::read(&path).map_err(|error| invalid!("it cannot be read: {error}"))?;
-    let text = String::from_utf8(bytes).map_err(|_| invalid!("the file is not UTF-8"))?;
+    let text = std::fs::File::open(&path).and_then(text::read);
+    let text = text.map_err(|error| invalid!("it cannot be read: {error}"))?;
     if kind == ProviderKind::Directory {
         return Ok(text);
     }

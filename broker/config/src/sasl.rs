@@ -276,7 +276,8 @@ fn module_in_file(
 
 #[allow(clippy::disallowed_methods, reason = "the file is a part of the configuration")]
 fn read_text(path: impl AsRef<std::path::Path>) -> Result<String, InvalidValue> {
-    std::fs::read_to_string(path).map_err(|error| invalid!("the file cannot be read: {error}"))
+    let text = std::fs::File::open(path).and_then(ringlog_wire::text::read);
+    text.map_err(|error| invalid!("the file cannot be read: {error}"))
 }
 
 fn tokens(sources: &ConfigInputs, report: &mut ConfigReport) -> Option<TokenSettings> {

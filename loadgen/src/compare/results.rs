@@ -274,7 +274,8 @@ impl ComparisonResults {
     pub fn read(folder: &Path) -> Result<ComparisonResults, Error> {
         let path = folder.join(FILE);
         let failed = |error| Error::io(format!("read {}", path.display()), error);
-        let parsed = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        let text = std::fs::File::open(&path).and_then(ringlog_wire::text::read);
+        let parsed = text.and_then(|text| Ok(serde_json::from_str(&text)?));
         let mut results: ComparisonResults = parsed.map_err(failed)?;
         let lacks_report = |row: &ResultRow| row.rounds.iter().any(|it| it.reports.is_empty());
         if results.cases.iter().any(|it| it.rows.is_empty() || it.rows.iter().any(lacks_report)) {

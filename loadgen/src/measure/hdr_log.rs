@@ -102,7 +102,10 @@ pub struct LoggedHistograms {
 /// The file cannot be read, or it is not a complete log of this program.
 pub fn read(path: &Path) -> Result<LoggedHistograms, Error> {
     let failed = |error| Error::io(format!("read {}", path.display()), error);
-    let text = std::fs::read_to_string(path).map_err(failed)?;
+    let text = std::fs::File::open(path).and_then(ringlog_wire::text::read).map_err(failed)?;
+    // The parser knows neither empty lines nor the line ends of Windows.
+    let lines = text.lines().map(str::trim_end).filter(|line| !line.is_empty());
+    let text = String::from_iter(lines.flat_map(|line| [line, "\n"]));
     let report = text.lines().last().and_then(|line| line.strip_prefix(REPORT_PREFIX));
     let report = report.and_then(|json| serde_json::from_str(json).ok());
     let incomplete = || failed(io::Error::other("it is not a complete log of --hdr-log"));

@@ -82,10 +82,13 @@ fn read_lines(path: &Path) -> Result<Vec<Vec<u8>>, Error> {
     let mut text = Vec::new();
     let name = path.display();
     std::fs::File::open(path)
-        .and_then(|file| file.take(SAMPLE_BYTES_MAX).read_to_end(&mut text))
+        .and_then(|file| {
+            ringlog_wire::text::reader(file).take(SAMPLE_BYTES_MAX).read_to_end(&mut text)
+        })
         .map_err(|error| Error::Usage(format!("--payload {name}: {error}")))?;
-    let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    let lines: Vec<Vec<u8>> = lines.map(<[u8]>::to_vec).collect();
+    let lines =
+        text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    let lines: Vec<Vec<u8>> = lines.filter(|line| !line.is_empty()).map(<[u8]>::to_vec).collect();
     if lines.is_empty() {
         return Err(Error::Usage(format!("--payload {name}: the file is empty")));
     }

@@ -91,11 +91,15 @@ impl AckCheck {
     /// # Errors
     /// The file cannot be read, or a complete line is malformed.
     pub fn read(path: &Path) -> Result<AckCheck, Error> {
-        let text = std::fs::read_to_string(path)
+        let text = std::fs::File::open(path)
+            .and_then(ringlog_wire::text::read)
             .map_err(|error| Error::io(format!("read {}", path.display()), error))?;
         let mut lines = Vec::new();
         for (number, line) in text.split_inclusive('\n').enumerate() {
-            let Some(line) = line.strip_suffix('\n') else { break };
+            let Some(line) = line.strip_suffix('\n').map(str::trim_end) else { break };
+            if line.is_empty() {
+                continue;
+            }
             let parsed = parse_line(line).ok_or_else(|| {
                 Error::Usage(format!(
                     "{} line {}: expected `producer partition first last base_offset` as written \

@@ -6,10 +6,10 @@ use std::io;
 use std::sync::Arc;
 
 use super::SecurityProtocol;
-use crate::properties;
 use crate::sasl::jaas::{JaasError, LoginModule};
 use crate::sasl::login::{MissingOption, SaslCredentials};
 use crate::sasl::{SaslMechanism, Secret};
+use crate::{properties, text};
 
 const PROTOCOL: &str = "security.protocol";
 const MECHANISM: &str = "sasl.mechanism";
@@ -124,9 +124,9 @@ impl ClientProperties {
         let url = self.get(TOKEN_URL).unwrap_or_default();
         let path = url.strip_prefix("file://").or(url.strip_prefix("file:"));
         let path = path.ok_or(ClientPropertiesError::TokenUrl)?;
-        let token =
-            read(path).map_err(|error| ClientPropertiesError::TokenFile(path.into(), error))?;
-        Ok(SaslCredentials::of_token(String::from_utf8_lossy(&token).trim().into()))
+        let token = read(path).and_then(|bytes| text::read(&bytes[..]));
+        let token = token.map_err(|error| ClientPropertiesError::TokenFile(path.into(), error))?;
+        Ok(SaslCredentials::of_token(token.trim().into()))
     }
 }
 
