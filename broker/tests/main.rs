@@ -39,6 +39,7 @@ mod groups;
 mod identity;
 mod journal;
 mod kafka_configuration;
+mod kafka_habits;
 mod kafka_scripts;
 mod lag_causes;
 mod leadership;

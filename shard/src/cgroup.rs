@@ -154,7 +154,9 @@ impl LimitReader<'_> {
     fn memory_bytes(&mut self, group: &Path) -> Option<u64> {
         let of_v2 = self.read(&group.join("memory.max"), limit).flatten();
         let of_v1 = self.read(&group.join("memory.limit_in_bytes"), limit).flatten();
-        of_v2.or(of_v1)
+        // Above this limit the kernel kills nothing, but it stalls the process.
+        let high = self.read(&group.join("memory.high"), limit).flatten();
+        of_v2.or(of_v1).into_iter().chain(high).min()
     }
 
     /// The lowest limit among all ancestors, with cgroup v1. Ask only the process's own group: to
@@ -219,6 +221,15 @@ mod tests {
         let limits = find(IN_V1, V1, &files);
         assert_eq!(limits.to_string(), "a memory limit of 1024 MiB and a CPU limit of 2.50");
         assert_eq!(limits.problems, [""; 0]);
+    }
+
+    #[test]
+    fn the_limit_at_which_the_kernel_stalls_the_process_counts_too() {
+        for (max, high, expected) in [("max", "7", 7), ("9", "7", 7), ("5", "max", 5)] {
+            let files = [("cg/memory.max", max), ("cg/memory.high", high)];
+            let limits = find("0::/", "1 2 0:3 / /cg rw - cgroup2 none rw", &files);
+            assert_eq!(limits.memory_bytes, Some(expected));
+        }
     }
 
     #[test]

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_wire::properties;
+
 use crate::origin::{ConfigDialect, ConfigOrigin, ConfigReport, GivenSetting, SourcePriority};
 
 /// The process's environment.
@@ -74,7 +76,9 @@ pub(crate) fn settings(variables: &Variables, report: &mut ConfigReport) -> Vec<
             list.push(GivenSetting::new(&name, &value, origin, ConfigDialect::Kafka));
             continue;
         }
-        let setting = GivenSetting::new(&name, value, origin, ConfigDialect::Kafka);
+        // The images write each variable into a properties file.
+        let Some(value) = report.check(variable, properties::parse_value(value)) else { continue };
+        let setting = GivenSetting::new(&name, &value, origin, ConfigDialect::Kafka);
         // The images disagree about whether KAFKA_NAME or KAFKA_CFG_NAME counts.
         if let Some(other) = settings.iter().find(|other| other.name == name)
             && other.given.value != setting.given.value

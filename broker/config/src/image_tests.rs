@@ -71,6 +71,18 @@ fn outcome(start: Start, files: &[(&str, &str)], variables: &str) -> String {
     format!("{} {hours}", config.data_dir.display())
 }
 
+#[test]
+fn a_file_at_the_place_of_an_older_image_is_obeyed_or_refused() {
+    for place in ["opt/bitnami/kafka/conf", "bitnami/kafka/conf"] {
+        let path = format!("{place}/server.properties");
+        assert_eq!(outcome(Start::Default, &[(&path, FOREVER)], ""), "/file -1");
+    }
+    for place in ["opt/kafka_2.13-2.8.1/config", "opt/bitnami/kafka/config/kraft", "config"] {
+        let path = format!("{place}/server.properties");
+        assert_refused(Start::Default, &[(&path, FOREVER)], "", "RINGLOG_CONFIG=");
+    }
+}
+
 #[track_caller]
 fn assert_refused(start: Start, files: &[(&str, &str)], variables: &str, advice: &str) {
     let error = resolve(start, files, variables).map(drop).unwrap_err();

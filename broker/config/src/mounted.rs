@@ -24,17 +24,12 @@ enum FileUse {
     Program,
 }
 
-const PLACES: [(&str, FileUse); 19] = [
+const PLACES: [(&str, FileUse); 14] = [
     ("mnt/shared/config/server.properties", FileUse::BelowVariables),
     ("opt/bitnami/kafka/config/server.properties", FileUse::InsteadOfVariables),
     ("bitnami/kafka/config/server.properties", FileUse::InsteadOfVariables),
-    ("etc/kafka/docker/server.properties", FileUse::Uncertain),
-    ("etc/kafka/kafka.properties", FileUse::Uncertain),
-    ("etc/kafka/server.properties", FileUse::Uncertain),
-    ("etc/kafka/kraft/server.properties", FileUse::Uncertain),
-    ("opt/kafka/config/server.properties", FileUse::Uncertain),
-    ("opt/kafka/config/kraft/server.properties", FileUse::Uncertain),
-    ("kafka/config/server.properties", FileUse::Uncertain),
+    ("opt/bitnami/kafka/conf/server.properties", FileUse::InsteadOfVariables),
+    ("bitnami/kafka/conf/server.properties", FileUse::InsteadOfVariables),
     ("etc/kafka/docker/bash-config", FileUse::Program),
     ("etc/kafka/docker/configure", FileUse::Program),
     ("etc/kafka/docker/configureDefaults", FileUse::Program),
@@ -45,6 +40,14 @@ const PLACES: [(&str, FileUse); 19] = [
     ("opt/bitnami/scripts/libkafka.sh", FileUse::Program),
     ("opt/kafka/custom-config/server.config", FileUse::Program),
 ];
+
+/// The folders in which images install Kafka or its settings. Their layouts differ from version to
+/// version, so any file with one of the [`FILE_NAMES`] below them is [`FileUse::Uncertain`].
+const SEARCHED: [&str; 8] =
+    ["bitnami", "config", "etc/confluent", "etc/kafka", "kafka", "mnt/shared", "opt", "usr/local"];
+const FILE_NAMES: [&str; 2] = ["server.properties", "kafka.properties"];
+/// How many folders deep the search goes. That reaches `opt/bitnami/kafka/config/kraft`.
+const DEPTH_MAX: usize = 4;
 
 /// A `server.properties` with its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +65,8 @@ pub(crate) fn add(sources: &mut ConfigInputs, root: &Path) {
         places.push((bitnami_dir.join("server.properties"), FileUse::InsteadOfVariables));
     }
     // Bitnami's image copies the mounted directory over its own, so the later file wins.
-    for dir in [root.join("opt/bitnami/kafka/config"), bitnami_dir] {
+    let others = ["opt/bitnami/kafka/conf", "bitnami/kafka/conf", "opt/bitnami/kafka/config"];
+    for dir in others.map(|dir| root.join(dir)).into_iter().chain([bitnami_dir]) {
         let path = dir.join("kafka_jaas.conf");
         if !is_absent(&path) {
             sources.jaas_file = Some((path.display().to_string(), "Bitnami's JAAS file"));
@@ -72,12 +76,40 @@ pub(crate) fn add(sources: &mut ConfigInputs, root: &Path) {
     if sources.is_file_complete {
         return;
     }
-    let is_named = sources.properties_file.is_some();
+    // An operator who names a file has settled the doubt about the others.
+    if sources.properties_file.is_none() {
+        let mut found = Vec::new();
+        for dir in SEARCHED {
+            search(&root.join(dir), DEPTH_MAX, &mut found);
+        }
+        found.retain(|path| places.iter().all(|(known, _)| known != path));
+        found.sort();
+        places.extend(found.into_iter().map(|path| (path, FileUse::Uncertain)));
+    }
     for (path, usage) in places {
-        // An operator who names a file has settled the doubt about the others.
-        let is_settled = is_named && usage == FileUse::Uncertain;
-        if !is_settled && !is_absent(&path) {
+        if !is_absent(&path) {
             add_one(sources, path, usage);
+        }
+    }
+}
+
+/// Adds the files with one of the [`FILE_NAMES`] in `dir`, and down to `depth` folders below it.
+fn search(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) {
+    found.extend(
+        FILE_NAMES
+            .iter()
+            .map(|name| dir.join(name))
+            .filter(|path| path.is_symlink() || path.exists()),
+    );
+    // A data directory can have a folder for each of 50,000 partitions.
+    if depth == 0 || dir.join("meta.properties").exists() {
+        return;
+    }
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        // Kubernetes keeps a second copy of each mounted file in a hidden folder.
+        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
+        if !is_hidden && entry.path().is_dir() {
+            search(&entry.path(), depth - 1, found);
         }
     }
 }

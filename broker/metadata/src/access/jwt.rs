@@ -36,12 +36,32 @@ struct JwtKey {
 impl JwtKey {
     /// Returns `None` for a key that is not a public key for signatures.
     fn parse(json: &Value) -> Option<JwtKey> {
-        let key = DecodingKey::from_jwk(&serde_json::from_value::<Jwk>(json.clone()).ok()?).ok()?;
+        let jwk = serde_json::from_value::<Jwk>(with_standard_numbers(json.clone())).ok()?;
+        let key = DecodingKey::from_jwk(&jwk).ok()?;
         let text = |name: &str| json[name].as_str().map(str::to_string);
         let signs =
             text("use").is_none_or(|it| it == "sig") && key.family() != AlgorithmFamily::Hmac;
         signs.then(|| JwtKey { id: text("kid"), algorithm: text("alg"), key })
     }
+}
+
+/// Gives a key's numbers the lengths that RFC 7518 demands. Providers that use Java's `BigInteger`
+/// add a zero byte for the sign, or leave out a coordinate's leading zeros. Kafka accepts both.
+fn with_standard_numbers(mut key: Value) -> Value {
+    let (names, bytes_min) = match (key["kty"].as_str(), key["crv"].as_str()) {
+        (Some("RSA"), _) => (["n", "e"], 0),
+        (Some("EC"), Some("P-256")) => (["x", "y"], 32),
+        (Some("EC"), Some("P-384")) => (["x", "y"], 48),
+        _ => return key,
+    };
+    for name in names {
+        let text = key[name].as_str().unwrap_or_default().trim_end_matches('=');
+        let Ok(bytes) = URL_SAFE_NO_PAD.decode(text) else { continue };
+        let digits = Vec::from_iter(bytes.into_iter().skip_while(|byte| *byte == 0));
+        let padding = vec![0; usize::saturating_sub(bytes_min, digits.len())];
+        key[name] = URL_SAFE_NO_PAD.encode([padding, digits].concat()).into();
+    }
+    key
 }
 
 /// The public keys of an identity provider. Logins read them, and another thread replaces them.
@@ -58,7 +78,8 @@ impl SigningKeys {
     /// # Errors
     /// The text is not such a set, or has no usable key. The keys then stay as they are.
     pub fn replace(&self, json: &[u8]) -> Result<usize, &'static str> {
-        let set: Value = serde_json::from_slice(json).map_err(|_| "the content is not JSON")?;
+        let json = ringlog_wire::text::unmarked(json);
+        let set: Value = serde_json::from_slice(&json).map_err(|_| "the content is not JSON")?;
         let listed = set["keys"].as_array().ok_or("the content is not a JSON Web Key Set")?;
         let keys: Arc<[JwtKey]> = listed.iter().filter_map(JwtKey::parse).collect();
         let count = keys.len();
