@@ -24,6 +24,7 @@ mod console;
 mod consumer_groups;
 mod container_limits;
 mod costs;
+mod dead_connections;
 mod dead_letters;
 mod deleting;
 mod descriptors;

@@ -111,9 +111,18 @@ impl<C: Copy + PartialEq> WaitQueue<C> {
     /// Takes the next connection of the first client that `may_go`.
     pub fn pop_if(&mut self, now: Instant, may_go: impl Fn(&ClientIdentity) -> bool) -> Option<C> {
         let turn = self.turns.iter().position(|(client, _)| may_go(client))?;
+        self.take_turn(now, turn, |own| own.remove(0))
+    }
+
+    /// Takes the last connection of the client whose turn it is.
+    pub fn pop_newest(&mut self, now: Instant) -> Option<C> {
+        self.take_turn(now, 0, |own| own.remove(own.len() - 1))
+    }
+
+    fn take_turn(&mut self, now: Instant, turn: usize, take: fn(&mut Vec<C>) -> C) -> Option<C> {
         let (client, _) = self.turns.remove(turn)?;
         let own = self.by_client.get_mut(&client).expect("a client with a turn waits");
-        let conn = own.remove(0);
+        let conn = take(own);
         if own.is_empty() {
             drop(self.by_client.remove(&client));
         } else {

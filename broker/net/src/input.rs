@@ -7,6 +7,10 @@
 //! Load alone never closes a connection. The broker closes one only if it sends slowly while others
 //! wait for its memory. A connection that has not logged in never waits: it is closed.
 //!
+//! A paused connection cannot show whether its sender is still there, and a failed network leaves
+//! many at once. So when one falls silent, the waiting ones of its client become
+//! [doubtful](Pace::Doubtful). They get a deadline, and a line in which the newest goes first.
+//!
 //! A broker's shards and the controller listener apply these rules alike.
 
 mod pace;
@@ -22,6 +26,7 @@ use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, Reactor};
 use rustc_hash::FxHashMap;
 
+use self::pace::Pace;
 pub use self::pace::PaceMeter;
 use self::rule::InputFacts;
 pub use self::rule::{INPUT_SMALL, InputLine, NextInput};
@@ -32,6 +37,8 @@ const SLOW_BYTES: usize = 16 << 10;
 /// An oversized request is too slow if it would take more seconds than this. By default, its
 /// client would have given up by then.
 const OVERSIZED_SECONDS: usize = 60;
+/// A doubtful request is given up when it has waited for this long, for the same reason.
+const DOUBTFUL_WAIT_MAX: Duration = Duration::from_secs(OVERSIZED_SECONDS as u64);
 /// A client's rate is measured over this many seconds.
 const SLOW_TICKS: u32 = 5;
 /// Clients that are too slow are disconnected once another one has waited this long for memory.
@@ -236,7 +243,7 @@ impl RequestMemory {
         let mut admitted = Vec::new();
         let mut free = self.free(limit);
         let may_have_room = free > self.too_few_bytes;
-        self.paused.retain(|_, paused| {
+        self.paused.retain(|line, paused| {
             if may_have_room {
                 let taken = paused.waiting.take_if(now, |(_, conn)| {
                     let Some(session) = sessions.get(&conn) else { return true };
@@ -251,7 +258,12 @@ impl RequestMemory {
                 admitted.extend(taken.into_iter().map(|(_, conn)| conn));
             }
             if paused.overdraft.is_none() {
-                let next = paused.waiting.pop(now).map(|(_, conn)| conn);
+                let next = match line {
+                    // The later a request has begun, the likelier its sender is still there.
+                    InputLine::Doubtful => paused.waiting.pop_newest(now),
+                    _ => paused.waiting.pop(now),
+                };
+                let next = next.map(|(_, conn)| conn);
                 paused.overdraft = next.filter(|it| sessions.contains_key(it));
                 admitted.extend(paused.overdraft);
             }
@@ -262,14 +274,16 @@ impl RequestMemory {
     }
 
     /// The connections that send a request too slowly, and so keep others waiting: those that have
-    /// an overdraft, and those of the client that holds most. To be called every second.
-    pub fn slow_writers(&self, now: Instant, sessions: &mut Sessions) -> Vec<ConnId> {
+    /// an overdraft, those of the client that holds most, and the doubtful ones that have waited
+    /// too long. To be called every second.
+    pub fn slow_writers(&mut self, now: Instant, sessions: &mut Sessions) -> Vec<ConnId> {
         let has_waited = |paused: &PausedConnections| paused.waiting.longest(now) >= LONG_WAIT;
         let mut lines_with_room = self.paused.range(..InputLine::Oversized);
         let is_short = lines_with_room.any(|(_, paused)| has_waited(paused));
         let largest = self.by_client.largest().map(|(client, _)| client);
         let mut slow = Vec::new();
-        for (conn, session) in sessions {
+        let mut silent_clients = Vec::new();
+        for (conn, session) in &mut *sessions {
             let bytes = session.input_bytes();
             let overdraft = self.paused.iter().find(|(_, it)| it.overdraft == Some(*conn));
             // A client can also keep an overdraft behind responses that it does not read.
@@ -295,8 +309,37 @@ impl RequestMemory {
             };
             if seen.slow_ticks >= SLOW_TICKS && is_in_the_way {
                 slow.push(*conn);
+                let is_silent = bytes == seen.bytes;
+                if is_silent && !silent_clients.contains(&session.client()) {
+                    silent_clients.push(session.client());
+                }
+            } else if session.pace.pace() == Pace::Doubtful
+                && session.stalled == Some(StallReason::Input)
+                && session.paused_at.is_some_and(|since| now - since >= DOUBTFUL_WAIT_MAX)
+            {
+                slow.push(*conn);
             }
         }
+        if !silent_clients.is_empty() {
+            self.doubt_waiting(now, sessions, &silent_clients);
+        }
         slow
+    }
+
+    /// Moves the waiting connections of these clients out of the way of their new ones.
+    fn doubt_waiting(&mut self, now: Instant, sessions: &mut Sessions, clients: &[ClientIdentity]) {
+        let mut doubted = Vec::new();
+        for (_, paused) in self.paused.range_mut(..InputLine::Doubtful) {
+            doubted.extend(paused.waiting.take_if(now, |(since, conn)| {
+                let is_old = now - since >= Duration::from_secs(SLOW_TICKS.into());
+                is_old && sessions.get(&conn).is_some_and(|it| clients.contains(&it.client()))
+            }));
+        }
+        for (since, conn) in doubted {
+            let session = sessions.get_mut(&conn).expect("it was just found");
+            session.pace.doubt();
+            let line = self.paused.entry(InputLine::Doubtful).or_default();
+            line.waiting.insert(now, session.client(), (since, conn));
+        }
     }
 }

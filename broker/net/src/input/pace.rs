@@ -19,6 +19,8 @@ pub enum Pace {
     Fast,
     /// This request is late, or the one before it was.
     Slow,
+    /// The request was already waiting when another one of its client turned out to be dead.
+    Doubtful,
 }
 
 /// Watches the requests of one connection.
@@ -29,6 +31,7 @@ pub struct PaceMeter {
     is_late: bool,
     /// Without this, each request of a slow client would count as fast for a while.
     was_last_late: bool,
+    is_doubtful: bool,
 }
 
 impl PaceMeter {
@@ -45,6 +48,11 @@ impl PaceMeter {
         self.schedule = None;
     }
 
+    /// Makes the request [`Pace::Doubtful`] until it is complete.
+    pub fn doubt(&mut self) {
+        self.is_doubtful = true;
+    }
+
     /// The request is complete, and the next one begins.
     #[inline]
     pub fn end_request(&mut self) {
@@ -53,7 +61,13 @@ impl PaceMeter {
 
     /// The pace of the request that is arriving.
     pub fn pace(&self) -> Pace {
-        if self.is_late || self.was_last_late { Pace::Slow } else { Pace::Fast }
+        if self.is_doubtful {
+            Pace::Doubtful
+        } else if self.is_late || self.was_last_late {
+            Pace::Slow
+        } else {
+            Pace::Fast
+        }
     }
 }
 

@@ -19,7 +19,7 @@ const FAST_RESERVE_DIVISOR: usize = 4;
 /// an overdraft, so lines for larger ones would take much memory.
 const FAST_LINES_DIVISOR: usize = 16;
 /// The sizes of each line are this many times those of the one before. So the overdrafts of all
-/// lines but [`InputLine::Oversized`] together take less than three quarters of the limit.
+/// lines but [`InputLine::Oversized`] together take less than the limit.
 const SIZE_CLASS_FACTOR: usize = 4;
 
 /// What the decision depends on. All amounts are in bytes.
@@ -63,6 +63,9 @@ pub enum InputLine {
     Fast(u32),
     /// The other requests of one size class. They wait for no request that is much larger.
     Usual(u32),
+    /// The requests that may never be completed. Each takes seconds to prove that, so a client's
+    /// new requests must not wait behind them.
+    Doubtful,
     /// The requests that would never find room.
     Oversized,
 }
@@ -76,7 +79,7 @@ impl InputFacts {
         }
         let may_receive = match self.overdraft {
             // A request that has turned out to be slow makes way, unless its bytes fit nowhere.
-            Some(InputLine::Fast(_)) if self.pace == Pace::Slow => self.arrived > self.free,
+            Some(InputLine::Fast(_)) if self.pace != Pace::Fast => self.arrived > self.free,
             Some(_) => true,
             None => self.arrived <= INPUT_SMALL || self.has_room(),
         };
@@ -95,7 +98,7 @@ impl InputFacts {
     fn has_room(&self) -> bool {
         let reserve = match self.pace {
             Pace::Fast => 0,
-            Pace::Slow => self.limit / FAST_RESERVE_DIVISOR,
+            Pace::Slow | Pace::Doubtful => self.limit / FAST_RESERVE_DIVISOR,
         };
         // As in `FairShare`, a client has to leave as much free as it holds.
         let spare = self.free.saturating_sub(self.held_by_client + reserve);
@@ -107,10 +110,13 @@ impl InputFacts {
         self.parallel_requests() > 0 && needed <= spare
     }
 
-    fn line(&self) -> InputLine {
+    /// The line in which the request waits.
+    pub fn line(&self) -> InputLine {
         let class = self.size().max(1).ilog(SIZE_CLASS_FACTOR);
         if self.parallel_requests() == 0 {
             InputLine::Oversized
+        } else if self.pace == Pace::Doubtful {
+            InputLine::Doubtful
         } else if self.pace == Pace::Fast && self.size() <= self.limit / FAST_LINES_DIVISOR {
             InputLine::Fast(class)
         } else {
