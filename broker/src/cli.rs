@@ -120,14 +120,9 @@ pub enum Command {
     /// Rebuild a lost cluster from its bucket, in the empty data directory of the new cluster's
     /// first node. This command takes the same options as the broker
     Restore {
-        /// Really do it, and fence the old cluster. Without this flag, the command only shows what
-        /// it would restore and what is lost
-        #[arg(long)]
-        yes: bool,
-        /// The node ids of the brokers that get the replicas [default: the ids of the voters]
-        #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
-        #[arg(value_parser = clap::value_parser!(i32).range(0..))]
-        brokers: Vec<i32>,
+        /// What to restore.
+        #[command(flatten)]
+        args: ringlog_tools::restore::RestoreArgs,
         /// The options with which the node is started.
         #[command(flatten)]
         node: Box<BrokerArgs>,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
@@ -76,24 +76,25 @@ fn main() -> ExitCode {
         Some(Command::Acl(args)) => Ok(run_tool(|out| acl::run(&args, out))),
         Some(Command::Quota(args)) => Ok(run_tool(|out| quota::run(&args, out))),
         Some(Command::Cluster(args)) => {
-            Ok(cluster::run(&args).unwrap_or_else(|error| output::report(&error)))
+            let code = cluster::run(&args).unwrap_or_else(|error| output::report(&error));
+            Ok(if code == ExitCode::SUCCESS { output::finish("") } else { code })
         }
         Some(Command::SchemaWorker) => {
             Ok(ringlog_schemas::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS))
         }
         Some(Command::Local(args)) => local::run(&args).map(|()| ExitCode::SUCCESS),
         Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {
-            serve::force_quorum(config, CLOCKS, yes).map(|text| print(&text))
+            serve::force_quorum(config, CLOCKS, yes).map(|text| print_plan_or_result(&text, yes))
         }),
-        Some(Command::Restore { yes, brokers, node }) => with_config(*node, matches, |config| {
-            restore::run(&config, &brokers, yes, wall_ms(), random_uuid, carry_out)
-                .map(|text| print(&text))
+        Some(Command::Restore { args, node }) => with_config(*node, matches, |config| {
+            restore::run(&config, &args, wall_ms(), random_uuid, carry_out)
+                .map(|text| print_plan_or_result(&text, args.yes))
         }),
         Some(Command::Probe(args)) => {
             // Docker knows only the exit codes 0 and 1 for a health check.
             let mut response = String::new();
             let verdict = probe::run(&args, &mut response);
-            verdict.and(Ok(print(&response)))
+            verdict.and(Ok(output::finish(&response)))
         }
         Some(Command::Log(args)) => Ok(log::run(&args, &variables())),
         Some(Command::KafkaScript(args)) => {
@@ -217,7 +218,7 @@ fn variables() -> BTreeMap<String, String> {
 fn run_tool(run: impl FnOnce(&mut String) -> Result<(), Error>) -> ExitCode {
     let mut out = String::new();
     let done = run(&mut out);
-    let printed = print(&out);
+    let printed = output::finish(&out);
     done.map_or_else(|error| output::report(&error), |()| printed)
 }
 
@@ -225,20 +226,13 @@ fn print_completions(shell: Shell) -> ExitCode {
     // clap_complete panics if a write fails, so it does not write to standard output itself.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "ringlog", &mut script);
-    print(&String::from_utf8_lossy(&script))
+    output::finish(&String::from_utf8_lossy(&script))
 }
 
-/// A reader that has seen enough (`| head`) is no failure.
-fn print(text: &str) -> ExitCode {
-    let mut out = std::io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("ringlog: standard output: {error}");
-            ExitCode::FAILURE
-        }
-    }
+/// Ends a command that only shows its plan unless it `is_confirmed`.
+fn print_plan_or_result(text: &str, is_confirmed: bool) -> ExitCode {
+    let printed = output::finish(text);
+    if is_confirmed { printed } else { output::report(&output::not_confirmed()) }
 }
 
 fn serve_until_signal(config: Config) -> anyhow::Result<ExitCode> {

@@ -40,13 +40,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use ringlog_cluster::membership::handle::{ClusterHandle, MembershipMessage};
-use ringlog_config::{Config, FetchPath, HttpListen, Listener};
+use ringlog_config::{Config, FetchPath, HttpListen, Listener, MirrorLogins};
 use ringlog_console::HttpServer;
 use ringlog_console::health::BrokerSnapshot;
 use ringlog_dirs::space::DiskSpace;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::cluster::{admission, directories};
+use ringlog_metadata::mirror::Mirror;
 use ringlog_metadata::quota::{QuotaBuckets, QuotaWindow};
 use ringlog_metadata::topic_config::ConfigSources;
 pub use ringlog_metrics::clocks::Clocks;
@@ -270,8 +271,12 @@ impl StartingBroker {
 }
 
 /// Reads the file with the TLS and the login of a mirror's source.
-fn read_source_security(path: &str) -> Result<ListenerSecurity, String> {
-    let security = ringlog_mirror::source::security(path).map_err(|error| error.message)?;
+fn read_source_security(
+    logins: &MirrorLogins,
+    mirror: &Mirror,
+) -> Result<ListenerSecurity, String> {
+    let security =
+        ringlog_mirror::source::security(logins, mirror).map_err(|error| error.message)?;
     Ok(ListenerSecurity { tls: security.tls, credentials: security.credentials })
 }
 

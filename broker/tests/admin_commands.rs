@@ -34,7 +34,7 @@ fn a_setting_is_shown_with_the_strongest_of_its_sources() {
     let shown = || rows(&cli.out("settings list --broker 1 message.max.bytes"));
     assert_eq!(shown(), ["message.max.bytes start of the broker at once 5000"]);
     cli.out("settings set --broker 1 message.max.bytes=7000");
-    cli.out("settings set --cluster message.max.bytes=6000");
+    cli.fails("settings set --cluster message.max.bytes=6000", 0, "broker 1 keeps its own value");
     assert_eq!(shown(), ["message.max.bytes broker at once 7000"]);
     cli.out("settings delete --broker 1 message.max.bytes");
     assert_eq!(shown(), ["message.max.bytes cluster at once 6000"]);
@@ -128,7 +128,7 @@ fn uncommitted_messages_are_marked_and_a_hanging_transaction_is_aborted() {
     let marks = || cli.out("consume t --print offset,transaction").replace(['\t', '\n'], " ");
     assert_eq!(marks(), "0 aborted 2 - 4 undecided 5 - ");
     let (code, _, warning) = cli.run("consume t", b"");
-    assert!(code == 0 && warning.contains("1 message came from aborted"), "{warning}");
+    assert!(code == 0 && warning.contains("2 messages came from aborted or open"), "{warning}");
 
     let abort = "transaction abort t --partition 0 --start-offset";
     assert_eq!(cli.json("transaction list")[0]["is_hanging"], false, "it has just begun");

@@ -115,7 +115,7 @@ fn a_single_node_grows_to_three_and_is_then_replaced_by_a_fourth() {
         cluster.start(id, &[1, 2, 3]);
     }
     cluster.await_healthy(3);
-    cluster.expect("balance --replication-factor 3", "Nothing was changed");
+    cluster.cli(1).fails("cluster balance --replication-factor 3", 9, "Nothing was changed");
     cluster.expect("balance --replication-factor 3 --min-insync-replicas 2 --yes", "is balanced");
     cluster.write(&topic, "three");
     cluster.kill(1);
@@ -593,7 +593,7 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
             "connections.max.reauth.ms=2000".into(),
             "share.coordinator.state.topic.num.partitions=3".into(),
         ];
-        cluster.start(id, &[1, 2, 3]);
+        cluster.spawn("--metrics open", id, &[1, 2, 3]);
     };
     for id in 1..=3 {
         start(&mut cluster, id, "right");

@@ -46,7 +46,7 @@ fn messages_keep_their_bytes_with_every_codec_and_through_json() {
     }
     let told = cli.feed("produce --topic t --input whole --json", b"\xff\n\x00");
     assert_eq!(told, "{\"partition\":0,\"offset\":10}\n");
-    cli.feed("produce --topic t --input json", br#"{"key": "\u009b", "timestamp": 5}"#);
+    cli.feed("produce --topic t --input json", br#"{"key":"\u009b","value":null,"timestamp":5}"#);
     assert_eq!(cli.json("consume --topic t --offset 10 --max-messages 1")["value_base64"], "/woA");
     let tombstone = cli.out("consume --topic t --offset 11 --json");
     let expected = r#""offset":11,"timestamp":5,"key":"\u009b","value":null,"headers":[]}"#;
@@ -240,8 +240,8 @@ fn offsets_are_reset_after_a_preview() {
     let topic = broker.client().create("t", 2);
     broker.client().append(&topic, 0, batch_at(1000, &[b"a", b"b", b"c", b"d"]));
     broker.client().append(&topic, 1, batch_at(2000, &[b"e"]));
-    let preview = cli.out("group reset --group g --topic t --to-earliest");
-    assert!(preview.contains("creates it") && preview.contains("Nothing was changed"), "{preview}");
+    let (code, preview, err) = cli.run("group reset --group g --topic t --to-earliest", b"");
+    assert!(code == 9 && preview.contains("creates it") && err.contains("Nothing was changed"));
     cli.fails("group describe --group g", 6, "does not exist");
     cli.fails("group reset --group g --topic t --shift-by 1", 2, "no committed offset");
     for (flags, offsets) in [
@@ -251,10 +251,12 @@ fn offsets_are_reset_after_a_preview() {
         ("--to-offset 3 --yes", [3, 1]),
         ("--shift-by -2 --yes", [1, 0]),
         ("--topic t:1 --to-latest --execute", [1, 1]),
-        ("--to-time 1002 --yes", [2, 0]),
+        ("--to-time 1970-01-01T00:00:01.002Z --yes", [2, 0]),
         ("--to-time 1s --yes", [4, 1]),
     ] {
-        cli.out(&format!("group reset --group g {flags}"));
+        let is_confirmed = flags.ends_with("--yes") || flags.ends_with("--execute");
+        let (code, _, err) = cli.run(&format!("group reset --group g {flags}"), b"");
+        assert_eq!(code, if is_confirmed { 0 } else { 9 }, "{flags}: {err}");
         let group = &cli.json("group describe --group g")[0];
         let committed = [0, 1].map(|index| group["partitions"][index]["committed"].clone());
         assert_eq!(committed, offsets.map(|offset| json!(offset)), "{flags}");

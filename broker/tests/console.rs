@@ -498,7 +498,7 @@ fn an_acl_with_a_host_closes_the_console_unless_the_operator_has_chosen_it() {
              --command-config {}",
             file.display()
         );
-        cli.out(&format!("acl add {acl}"));
+        cli.fails(&format!("acl add {acl}"), 0, "closes the console");
         assert_eq!(node.get(&bob, "topics").status, status);
         assert_eq!(node.try_login("bob", "bob-secret").status == 200, status == 200);
         cli.out(&format!("acl delete {acl}"));

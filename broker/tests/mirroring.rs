@@ -92,7 +92,7 @@ fn a_cluster_follows_topics_settings_and_offsets_and_is_promoted() {
 
     commit(&old, 3);
     let (code, _, _) = new.run("mirror promote old", b"");
-    assert_eq!((code, &status(&new)["state"]), (0, &json!("mirroring")), "nobody has agreed");
+    assert_eq!((code, &status(&new)["state"]), (9, &json!("mirroring")), "nobody has agreed");
     new.out("mirror promote old --yes");
     assert_eq!(committed(&new), 3);
     new.feed("produce orders --partition 0", b"e\n");
@@ -188,8 +188,6 @@ fn a_mistake_leaves_no_mirror_behind() {
     let create = |flags: &str| format!("mirror create old --topics .* {flags}");
     new.fails(&create(&format!("--source {}", free_ports(1))), 7, "was not created");
     new.fails(&create(&format!("--source {}", new.0)), 7, "this very cluster");
-    new.fails(&create("--source a:1 --source-config /missing"), 7, "--source-config");
-    new.fails(&create("--source a:1 --source-config /dev/zero"), 7, "no regular file");
     assert_ne!(new.run("mirror create old --source a:1 --topics (", b"").0, 0);
     assert_eq!(new.json("mirror list"), json!([]));
     assert_ne!(new.run("mirror status old", b"").0, 0);
@@ -246,7 +244,8 @@ struct Secured {
 }
 
 impl Secured {
-    fn start() -> Secured {
+    /// Starts a node, which may mirror the `source` as alice.
+    fn start(source: Option<&Secured>) -> Secured {
         let authority = Authority::new("test");
         let dir = Dir::fresh();
         let path = |name: &str, text: &str| dir.write(name, text).display().to_string();
@@ -260,18 +259,22 @@ impl Secured {
             "super.users=User:root".into(),
             SMALL.join("\n"),
         ];
+        let file = path("server.properties", &settings.join("\n"));
+        let flags = format!("--shards 1 --memory 128M --config {file}").leak();
+        let listed = source.map(|source| ("RINGLOG_MIRROR_CONFIGS", source.login("alice")));
+        let node =
+            Launch { flags, environment: Vec::from_iter(listed), ..Launch::default() }.start();
         let trusted = path("trust", &authority.pem());
         for user in ["root", "alice"] {
             let login = format!(
-                "security.protocol=SASL_SSL\nssl.truststore.location={trusted}\n\
-                 sasl.mechanism=PLAIN\n\
-                 sasl.jaas.config={PLAIN} username=\"{user}\" password=\"{user}-secret\";\n"
+                "bootstrap.servers={}\nsecurity.protocol=SASL_SSL\n\
+                 ssl.truststore.location={trusted}\nsasl.mechanism=PLAIN\n\
+                 sasl.jaas.config={PLAIN} username=\"{user}\" password=\"{user}-secret\";\n",
+                node.address
             );
             path(user, &login);
         }
-        let file = path("server.properties", &settings.join("\n"));
-        let flags = format!("--shards 1 --memory 128M --config {file}").leak();
-        Secured { node: Launch { flags, ..Launch::default() }.start(), dir }
+        Secured { node, dir }
     }
 
     fn login(&self, user: &str) -> String {
@@ -299,7 +302,8 @@ impl Secured {
 
 #[test]
 fn a_mirror_names_the_rights_that_it_lacks_and_never_its_password() {
-    let [old, mut new] = [Secured::start(), Secured::start()];
+    let old = Secured::start(None);
+    let mut new = Secured::start(Some(&old));
     old.as_root("topic create orders --partitions 1");
     old.as_root("produce orders");
     old.as_root("group reset billing --topic orders --to-latest --yes");
@@ -326,7 +330,7 @@ fn a_mirror_names_the_rights_that_it_lacks_and_never_its_password() {
     new.await_status("lacks Describe on the group");
     allow("--group * --operation Describe");
     new.await_status("The offsets of 1 group follow");
-    assert_eq!(new.as_root("consume orders"), "a\n");
+    assert!(new.as_root("consume orders").starts_with("a\nringlog: "));
 
     old.as_root("acl add --deny-principal User:eve --topic orders --operation Read");
     old.as_root("acl add --allow-principal User:eve --topic other --operation Read");

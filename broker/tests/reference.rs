@@ -14,6 +14,7 @@ use ringlog_metrics::recent::RecentSamples;
 use ringlog_metrics::report;
 use ringlog_metrics::report::ProcessInfo;
 use ringlog_metrics::status::ProcessStatus;
+use ringlog_metrics::text::SeriesNames;
 use ringlog_wire::ErrorCode;
 
 use crate::common::exposition::{Page, get};
@@ -239,7 +240,8 @@ fn metrics_of_the_process() -> String {
         status,
     };
     let now = ringlog_client::now();
-    report::page(&[], &info) + &RecentSamples::new(now).page(now, &[], &info.status)
+    report::page(&[], &info, SeriesNames::Shown)
+        + &RecentSamples::new(now).page(now, &[], &info.status, SeriesNames::Shown)
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn record(key: &Value, value: Option<&Value>) -> Vec<u8> {
     batch.finish()
 }
 
-fn fixed(name: &str) -> String {
+pub fn fixed(name: &str) -> String {
     json!({"type": "fixed", "name": name, "size": 1}).to_string()
 }
 
@@ -70,7 +70,7 @@ fn insist(to: SocketAddr, line: &str, body: &str) -> Value {
     eventually(line, || Some(Rest::connect(to).call(line, body)).filter(is_final))
 }
 
-fn register(to: SocketAddr, subject: &str, schema: &str) -> u64 {
+pub fn register(to: SocketAddr, subject: &str, schema: &str) -> u64 {
     let body = json!({ "schema": schema }).to_string();
     let response = insist(to, &format!("POST /subjects/{subject}/versions"), &body);
     response["id"].as_u64().unwrap_or_else(|| panic!("{response}"))
@@ -208,6 +208,17 @@ fn a_new_topic_of_the_same_name_replaces_all_ids() {
         broker.client().delete(TOPIC);
     }
     assert_eq!(rest.code("GET /schemas/ids/7", ""), 40403);
+}
+
+#[test]
+fn an_id_is_not_given_out_again_after_the_topic_was_deleted() {
+    let mut node = Launch { flags: "--shards 1 --memory 128M", ..Launch::default() }.start();
+    assert_eq!(register(node.http(), "first", &fixed("first")), 1);
+    node.client().delete(TOPIC);
+    assert_eq!(register(node.http(), "second", &fixed("second")), 2);
+    node.client().delete(TOPIC);
+    node.restart(Signal::KILL);
+    assert_eq!(register(node.http(), "third", &fixed("third")), 3);
 }
 
 #[test]

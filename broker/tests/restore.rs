@@ -21,6 +21,7 @@ use crate::common::records::{batch_at, read};
 use crate::common::{Dir, TIMEOUT, eventually, now_ms};
 use crate::configs::{BROKER, set};
 use crate::monitoring::commit_all;
+use crate::registry::{fixed, register};
 
 /// Each segment holds one record, so the bucket gets all records of a partition but the last.
 const TIERED: &str = "--config remote.storage.enable=true --config internal.segment.bytes=4096";
@@ -237,7 +238,7 @@ fn a_node_is_restored_beside_its_running_predecessor_and_then_once_more() {
     let owner = fs::read(bucket.path("cluster")).unwrap();
     let plan =
         ["users 1, quotas 1", "groups 1", "empty: local.", "end (2).", "Nothing was changed"];
-    assert_told(new.restore(""), 0, &plan);
+    assert_told(new.restore(""), 9, &plan);
     let old_id = bucket.backup(METADATA_KEY).unwrap().head.cluster_id;
     assert_told(new.restore(&format!("--yes --cluster-id {old_id}")), 1, &["needs a new one"]);
     assert_eq!(fs::read(bucket.path("cluster")).unwrap(), owner);
@@ -249,7 +250,7 @@ fn a_node_is_restored_beside_its_running_predecessor_and_then_once_more() {
     old.commit("billing", "orders", 2, 1);
     cli.out("topic delete --topic orders");
     eventually("the old cluster's notice", || {
-        old.get("/health").contains("restored").then_some(())
+        old.cluster.tool("status").1.contains("restored").then_some(())
     });
     assert!(bucket.objects() == fenced, "the old cluster has changed the bucket");
 
@@ -383,7 +384,7 @@ fn a_lost_folder_and_the_segments_beyond_an_old_manifest_are_named() {
     assert!(!plan.contains("missing or damaged"), "{plan}");
     let aside = bucket.path("aside");
     fs::rename(bucket.path(&beyond), &aside).unwrap();
-    assert_told(new.restore(""), 0, &[&format!("missing or damaged (1 found, such as {beyond})")]);
+    assert_told(new.restore(""), 9, &[&format!("missing or damaged (1 found, such as {beyond})")]);
     fs::rename(aside, bucket.path(&beyond)).unwrap();
 
     fs::write(manifest, early).unwrap();
@@ -392,8 +393,12 @@ fn a_lost_folder_and_the_segments_beyond_an_old_manifest_are_named() {
     assert_told(bucket.verify(), 1, &lines);
     let absent = format!("empty: orders-1 ({}).", folder(1));
     let beyond = format!(": {beyond}. The");
-    assert_told(new.restore(""), 0, &[&absent, &beyond, "DELETES"]);
-    assert_told(new.restore("--yes"), 0, &[&absent, &beyond, "this restore loses data"]);
+    assert_told(new.restore(""), 9, &[&absent, &beyond, "DELETES"]);
+    let objects = bucket.objects();
+    assert_told(new.restore("--yes"), 1, &[&absent, &beyond, "--accept-damage"]);
+    assert!(bucket.objects() == objects, "a refused restore has changed the bucket");
+    let accepted = new.restore("--yes --accept-damage");
+    assert_told(accepted, 0, &[&absent, &beyond, "this restore loses data"]);
 }
 
 #[test]
@@ -426,6 +431,35 @@ fn a_restored_node_keeps_old_records_without_the_lost_nodes_settings() {
 }
 
 #[test]
+fn schemas_come_back_and_no_id_is_given_out_twice() {
+    let bucket = Bucket::new();
+    let start = |mut nodes: Nodes| {
+        // Only a broker without ACLs lets an anonymous client register schemas.
+        nodes.cluster.settings.retain(|setting| !setting.starts_with("authorizer"));
+        nodes.start()
+    };
+    let old = start(Nodes::new(&bucket, &[1]));
+    let to_old = old.cluster.http_address(1);
+    assert_eq!(register(to_old, "orders-value", &fixed("saved")), 1);
+    old.create("orders", TIERED);
+    old.commit("billing", "orders", 1, 0);
+    bucket.await_backups("orders", 1, 0);
+    let is_saved = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).contains("saved");
+    eventually("the backup of the schemas", || bucket.objects().into_values().find(is_saved));
+
+    let new = Nodes::new(&bucket, &[2]);
+    assert_told(new.restore("--yes"), 0, &["Backup of the schemas"]);
+    // This schema misses the backup, but records may carry its id.
+    assert_eq!(register(to_old, "late-value", &fixed("late")), 2);
+    drop(old);
+    let new = start(new);
+    assert!(register(new.cluster.http_address(2), "new-value", &fixed("new")) > 2);
+    assert!(new.get("/schemas/ids/1").contains("saved"));
+    assert!(new.get("/schemas/ids/2").contains("40403"));
+    assert_told(bucket.verify(), 0, &["summary damage=0"]);
+}
+
+#[test]
 fn a_dynamic_key_does_not_reach_the_bucket() {
     const KEY: &str = "listener.name.outside.ssl.keystore.key";
     let bucket = Bucket::new();
@@ -438,5 +472,5 @@ fn a_dynamic_key_does_not_reach_the_bucket() {
     for (key, bytes) in bucket.objects() {
         assert!(!String::from_utf8_lossy(&bytes).contains("very-secret"), "{key} has the key");
     }
-    assert_told(Nodes::new(&bucket, &[1]).restore(""), 0, &[&format!("set them again: {KEY}.")]);
+    assert_told(Nodes::new(&bucket, &[1]).restore(""), 9, &[&format!("set them again: {KEY}.")]);
 }

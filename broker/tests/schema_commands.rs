@@ -46,7 +46,7 @@ fn a_subject_is_registered_checked_shown_and_deleted() {
         ("schema compatibility a/b% --unset", "", 0, "BACKWARD"),
         ("schema list --long", "", 0, "a/b%     AVRO          2   2"),
         ("schema show a/b%", "", 0, "\n      \"name\": \"number\",\n"),
-        ("schema delete a/b%", "", 0, "Nothing was changed"),
+        ("schema delete a/b%", "", 9, "Nothing was changed"),
         ("schema delete a/b% --version 1 --yes", "", 0, "deleted version 1"),
         ("schema show --id 1", "", 0, "versions 2  deleted 1\nversion 1  id 1"),
         ("schema delete a/b% --yes", "", 0, "deleted subject"),
@@ -64,17 +64,22 @@ fn a_subject_is_registered_checked_shown_and_deleted() {
 #[test]
 fn json_is_encoded_and_decoded_in_each_format() {
     let proto = r#"syntax = "proto3"; message A {} message B { int32 b = 1; }"#;
-    let both = "produce t --key-separator = --key-subject t-key --value-subject sizes";
+    let both = "produce t --key-separator = --key-subject t-key --value-subject t-value";
     let steps = [
         ("schema register size - --format avro", SIZE, 0, "id 1"),
-        ("schema register sizes - --format avro --reference Size=size:1", SIZES, 0, "id 2"),
+        ("schema register t-value - --format avro --reference Size=size:1", SIZES, 0, "id 2"),
         ("schema register proto - --format protobuf", proto, 0, "id 3"),
         ("schema register t-key - --format json", r#"{"type":"integer"}"#, 0, "id 4"),
         ("produce t --value-subject size --value-version 2", "", 6, "no version 2"),
         (both, "7=[\"M\"]\n8=[\"L\"]", 2, "wrote 1 message to topic t\nringlog: line 2: value: "),
         (both, "true=[]", 2, "line 1: key: "),
         ("produce t --value-subject proto --value-message B", r#"{"b": 5}"#, 0, "wrote 1"),
-        ("produce t --value-subject size --input json", r#"{"key": "k"}"#, 0, "wrote 1"),
+        (
+            "produce t --value-subject size --input json",
+            r#"{"key":"k","value":null}"#,
+            0,
+            "wrote 1",
+        ),
         ("consume t --print key,value", "", 0, "7\t[\"M\"]\nnull\t{\"b\":5}\nk\tnull\n"),
         ("consume t --raw", "", 0, "\0\0\0\0\x02\x02\x02\0\n\0\0\0\0\x03\x02\x02\x08\x05\n"),
         ("produce binary", "\0abcde", 0, "wrote 1"),
@@ -141,7 +146,9 @@ fn an_import_copies_everything_can_be_repeated_and_refuses_conflicts() {
     assert_eq!(Rest::connect(target.http()).code("PUT /mode?force=true", &mode), 200);
     check(&target, &[(import, "", 0, "copied 1 of 4 versions, 1 deletion and 0 settings")]);
     assert_eq!(contents(&target), contents(&source));
+    check(&target, &[("schema mode", "", 0, "READONLY")]);
 
+    run(&target, "schema mode --set readwrite");
     register(&target, "c", r#""float""#);
     register(&source, "b", r#""double""#);
     register(&source, "c", r#""float""#);

@@ -54,7 +54,8 @@ fn keys_that_only_look_like_ids_are_left_alone_and_stop_no_value() {
     });
     let longs = (1..30).map(|id| with_id(id, b"\x04ab"));
     let binary = (30..60).map(|id| with_id(id, b""));
-    let mut messages: Vec<_> = longs.chain(binary).map(|it| json!({"key_base64": it})).collect();
+    let mut messages: Vec<_> =
+        longs.chain(binary).map(|it| json!({"key_base64": it, "value": null})).collect();
     messages.push(json!({"value_base64": with_id(2, b"\x02v")}));
     let shown = decoded(responses, &messages);
     assert_eq!(shown[0]["key_decoded"], "ab");

@@ -24,6 +24,7 @@ use crate::configs::{BROKER, alter};
 
 const KEY_STORE: &str = "listener.name.ssl.ssl.keystore.location";
 const REQUIRED: (&str, &str) = ("KAFKA_SSL_CLIENT_AUTH", "required");
+const OPEN_HEALTH: (&str, &str) = ("RINGLOG_METRICS", "open");
 
 /// An authority, and a directory with a broker's stores.
 struct Site {
@@ -165,7 +166,7 @@ fn the_mapped_subject_is_the_principal_and_no_file_is_read_without_the_right() {
         (site.user("alice"), ErrorCode::ClusterAuthorizationFailed),
         (site.authority.client(None), ErrorCode::ClusterAuthorizationFailed),
     ] {
-        let change = format!("{KEY_STORE}=/no/such/file");
+        let change = format!("{KEY_STORE}={}", site.path("missing"));
         let (found, text) = alter(&mut connect(broker.address, &tls), BROKER, "1", &[&change]);
         let tells_of_file = text.is_some_and(|text| text.contains("cannot be read"));
         assert_eq!((found, tells_of_file), (code, code == ErrorCode::InvalidRequest));
@@ -211,7 +212,7 @@ fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
 #[test]
 fn a_changed_file_is_taken_in_and_a_bad_one_is_refused() {
     let site = Site::new();
-    let broker = site.launch(&[REQUIRED]).start();
+    let broker = site.launch(&[REQUIRED, OPEN_HEALTH]).start();
     let first = site.shown(broker.address);
     let mut open = connect(broker.address, &site.user("a"));
     for (store, words) in [
@@ -252,8 +253,10 @@ fn a_request_changes_the_store_and_resolves_no_placeholder_and_shows_no_secret()
     let first = site.shown(broker.address);
     let mut admin = connect(broker.address, &site.user("a"));
     let mut set = |changes: &[&str]| alter(&mut admin, BROKER, "1", changes);
+    let device = site.path("device");
+    std::os::unix::fs::symlink("/dev/zero", &device).unwrap();
     for (path, words) in
-        [(&*secrets, "not a PEM"), ("/dev/zero", "not a file"), (&*location, "${file:")]
+        [(&secrets, "not a PEM"), (&device, "not a file"), (&location, "must lie beside a store")]
     {
         let (code, text) = set(&[&format!("{KEY_STORE}={path}")]);
         let text = text.unwrap();
@@ -274,6 +277,25 @@ fn a_request_changes_the_store_and_resolves_no_placeholder_and_shows_no_secret()
 
     broker.restart(Signal::TERM);
     assert!(site.shown(broker.address) == second, "the setting holds from the first connection on");
+}
+
+#[test]
+fn a_request_names_a_store_only_in_the_folders_that_the_node_has_chosen() {
+    let [site, listed, foreign] = [(); 3].map(|()| Site::new());
+    let broker = site.launch(&[("RINGLOG_TLS_DIRS", &listed.path(""))]).start();
+    let mut admin = connect(broker.address, &site.user("a"));
+    let store = site.authority.issue("broker", 3000);
+    let outside = foreign.write("key", &store);
+    let by_detour = site.path(&format!("{}{outside}", "../".repeat(20)));
+    for setting in [KEY_STORE, "listener.name.ssl.ssl.truststore.location"] {
+        // The refusal does not tell whether a file exists.
+        for path in [&outside, &by_detour, &foreign.path("missing")] {
+            let (code, text) = alter(&mut admin, BROKER, "1", &[&format!("{setting}={path}")]);
+            assert!(text.is_some_and(|text| text.contains("--tls-dirs")), "{path}: {code}");
+        }
+    }
+    let change = format!("{KEY_STORE}={}", listed.write("key", &store));
+    assert_eq!(alter(&mut admin, BROKER, "1", &[&change]).0, ErrorCode::None);
 }
 
 #[test]
@@ -337,7 +359,7 @@ fn a_certificate_of_version_1_is_an_authority_only_if_it_is_self_signed() {
 #[test]
 fn a_certificate_that_only_java_accepts_shows_in_health() {
     let site = Site::new();
-    let broker = site.launch(&[REQUIRED]).start();
+    let broker = site.launch(&[REQUIRED, OPEN_HEALTH]).start();
     let client = site.authority.client(Some(&site.authority.subordinate("app").key_store()));
     eventually("a warning", || {
         assert!(!is_served(broker.address, &client));

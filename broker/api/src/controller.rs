@@ -9,6 +9,7 @@ use ringlog_controller::decisions::users::NodeUsers;
 use ringlog_controller::decisions::{Batches, Controller, ControllerNode};
 use ringlog_controller::quorum::{ReplicaKey, VoterChange};
 use ringlog_ids::WallTime;
+use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_metadata::image::Voter;
 use ringlog_metadata::{MetadataError, bootstrap};
 use ringlog_shard::panics::{self, CaughtPanic};
@@ -291,9 +292,39 @@ fn voter(id: i32, directory: Uuid, listeners: Vec<Listener>) -> Voter {
     Voter { id, directory, endpoints, kraft_versions: 0..=bootstrap::KRAFT_VERSION_MAX }
 }
 
+/// The voters log in at a new voter's address. So only a node may choose that address freely, and
+/// an administrator has to give the one with which that controller has registered.
+fn check_own_address(
+    call: &ControllerCall<'_>,
+    request: &Request<'_>,
+    voter: &Voter,
+) -> Result<(), MetadataError> {
+    let guard = call.policy.guard(request);
+    if guard.allows(AclOperation::ClusterAction, Resource::CLUSTER) {
+        return Ok(());
+    }
+    let image = call.node.image();
+    let registered = image.controllers.get(&voter.id).map_or(&[][..], |it| &it.endpoints);
+    let is_registered = |(_, host, port): &(String, String, u16)| {
+        registered.iter().any(|endpoint| endpoint.host == *host && endpoint.port == *port)
+    };
+    if voter.endpoints.iter().all(is_registered) {
+        return Ok(());
+    }
+    let text = format!(
+        "Controller {} has not registered with these addresses. Start it, and give the addresses \
+         that it advertises. Other addresses need ClusterAction on the cluster.",
+        voter.id
+    );
+    Err(MetadataError::new(ErrorCode::InvalidRequest, text))
+}
+
 pub(crate) fn add_voter(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked: AddRaftVoterRequest = read(request)?;
     let voter = voter(asked.voter_id, asked.voter_directory_id, asked.listeners);
+    if let Err(refusal) = check_own_address(call, request, &voter) {
+        return now(request, &status(Err(refusal)));
+    }
     // Only a Ringlog controller that asks for itself repeats the request until it is a voter.
     let own_prefix = format!("ringlog-{}-", voter.id);
     let change = if request.client_id.is_some_and(|id| id.starts_with(&own_prefix)) {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_config::InvalidValue;
 use ringlog_metadata::MetadataError;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::mirror::{self, BrokerReport, MirrorChange};
@@ -13,7 +14,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::mirror::{AlterMirrorRequest, DescribeMirrorsRequest, DescribeMirrorsResponse};
 
 use crate::controller::{ControllerCall, Handled, status};
-use crate::outcome::OwnRequest;
+use crate::outcome::{Check, OwnRequest};
 use crate::{HandlerOutcome, MetadataCache, Request, forward};
 
 /// Forwards an AlterMirror request.
@@ -28,13 +29,35 @@ pub fn alter(
         return HandlerOutcome::Respond(request.response_target().respond(&refusal));
     }
     let mut outcome = forward::handle(request);
-    if let HandlerOutcome::Forward(wrapped, _) = &mut outcome
-        && *request.principal == Principal::OWN_NODE
-    {
-        wrapped.own =
-            Some(OwnRequest::AlterMirror { body, correlation_id: request.correlation_id });
+    if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
+        wrapped.check = login_check(metadata, &body);
+        if *request.principal == Principal::OWN_NODE {
+            wrapped.own =
+                Some(OwnRequest::AlterMirror { body, correlation_id: request.correlation_id });
+        }
     }
     outcome
+}
+
+/// The check of the login and the addresses that a request would give to a mirror. Each broker
+/// repeats it whenever it reads the file. This one makes the request fail, and change nothing.
+fn login_check(metadata: &MetadataCache, body: &AlterMirrorRequest) -> Option<Check> {
+    let (MirrorChange::Create(options) | MirrorChange::Alter(options)) =
+        MirrorChange::decode(&body.change)?
+    else {
+        return None;
+    };
+    options.source.as_ref().or(options.source_config.as_ref())?;
+    let mut mirror = metadata.image.mirrors().remove(&body.name).unwrap_or_default();
+    mirror.source = options.source.unwrap_or(mirror.source);
+    mirror.source_config =
+        options.source_config.or(mirror.source_config).filter(|path| !path.is_empty());
+    mirror.source_config.as_ref()?;
+    let logins = metadata.config.mirror_logins.clone();
+    Some(Box::new(move || match logins.read(&mirror) {
+        Ok(_) => Ok(()),
+        Err(why) => Err(InvalidValue::new(format!("The file of --source-config: {why}."))),
+    }))
 }
 
 /// Decides on an AlterMirror request.

@@ -8,7 +8,7 @@
 use ringlog_coordinators::group::{self, CommittedOffsets, OffsetReset};
 use ringlog_metadata::access::AclOperation::Read;
 use ringlog_metadata::access::Resource;
-use ringlog_metrics::audit::{Auditor, Change, Outcome};
+use ringlog_metrics::audit::{Auditor, Change, ConnectionKey, GroupLines, Outcome};
 use ringlog_wire::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -47,12 +47,13 @@ pub fn handle(
     // Only a client that is no member of the group can reset its offsets.
     let may_be_reset = body.generation_id_or_member_epoch < 0;
     let audit = may_be_reset.then(|| (view.auditor(request), id.clone()));
+    let connection = view.connection_key(request);
     let subrequest = group::CommitOffsets { version, request: body };
     request.commit_offsets(view, &id, subrequest, move |outcome| {
         let mut response = match outcome {
             Ok(CommittedOffsets { response, resets }) => {
                 if let Some((auditor, group_id)) = audit {
-                    audit_resets(&auditor, &group_id, &resets, Outcome::Done);
+                    audit_resets(&auditor, &group_id, connection, &resets, Outcome::Done);
                 }
                 response
             }
@@ -61,7 +62,8 @@ pub fn handle(
                 if let (Some((auditor, group_id)), ErrorCode::CoordinatorNotAvailable) =
                     (audit, code)
                 {
-                    audit_resets(&auditor, &group_id, &possible_resets(&unheard), Outcome::Unknown);
+                    let resets = possible_resets(&unheard);
+                    audit_resets(&auditor, &group_id, connection, &resets, Outcome::Unknown);
                 }
                 refused(with_code(unheard, code))
             }
@@ -93,16 +95,34 @@ fn possible_resets(topics: &[OffsetCommitRequestTopic]) -> Vec<OffsetReset> {
     resets
 }
 
-fn audit_resets(auditor: &Auditor, group_id: &str, resets: &[OffsetReset], outcome: Outcome) {
+/// An offset that goes back is always a reset. One that rises is a reset too, unless its connection
+/// keeps committing, as a consumer does that assigns its own partitions.
+fn audit_resets(
+    auditor: &Auditor,
+    group_id: &str,
+    connection: ConnectionKey,
+    resets: &[OffsetReset],
+    outcome: Outcome,
+) {
+    let is_routine = !resets.is_empty() && auditor.note_commit(connection, group_id);
     for OffsetReset { topic, partition, old, new } in resets {
+        let goes_back = old.is_some_and(|old| *new < old);
+        if is_routine && !goes_back {
+            continue;
+        }
+        let kind = if goes_back { GroupLines::Rewinds } else { GroupLines::Others };
         let text = |offset: &i64| format!("topic={topic} partition={partition} offset={offset}");
-        auditor.record(Change {
-            action: "reset-offset",
-            resource: &Resource::group(group_id),
-            old: &old.as_ref().map(text).unwrap_or_default(),
-            new: &text(new),
-            outcome,
-        });
+        auditor.record_for_group(
+            group_id,
+            kind,
+            Change {
+                action: "reset-offset",
+                resource: &Resource::group(group_id),
+                old: &old.as_ref().map(text).unwrap_or_default(),
+                new: &text(new),
+                outcome,
+            },
+        );
     }
 }
 

@@ -14,7 +14,7 @@ use ringlog_metadata::access::{
 use ringlog_metadata::features::GROUP_VERSION;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::{TopicImage, TopicPartition};
-use ringlog_metrics::audit::Auditor;
+use ringlog_metrics::audit::{Auditor, ConnectionKey};
 use ringlog_partition::replica::ReplicaRole;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::records::DelegationTokenRecord;
@@ -56,6 +56,11 @@ impl<'a> AuthorizedView<'a> {
     /// Writes audit lines in the name of the request's client.
     pub fn auditor(&self, request: &Request<'_>) -> Auditor {
         self.metadata.auditor(request)
+    }
+
+    /// What tells the request's connection from the node's others.
+    pub fn connection_key(&self, request: &Request<'_>) -> ConnectionKey {
+        ConnectionKey(self.metadata.shard, request.conn)
     }
 
     /// Whether the broker is stopping.

@@ -29,6 +29,8 @@ pub enum ErrorKind {
     Refused,
     /// A leader, a coordinator or the controller was not available in time.
     Unavailable,
+    /// The user has not agreed to the change, so it was not made.
+    NotConfirmed,
     /// Any other failure.
     Other,
 }

@@ -187,10 +187,34 @@ impl Admin {
         set: &BTreeMap<String, String>,
         delete: &[String],
     ) -> Result<()> {
+        self.alter_configs(scope, set, delete, false)
+    }
+
+    /// Asks whether [`Admin::change_settings`] would succeed, and changes nothing.
+    ///
+    /// # Errors
+    /// It would not.
+    pub fn validate_settings(
+        &mut self,
+        scope: &ConfigScope,
+        set: &BTreeMap<String, String>,
+        delete: &[String],
+    ) -> Result<()> {
+        self.alter_configs(scope, set, delete, true)
+    }
+
+    fn alter_configs(
+        &mut self,
+        scope: &ConfigScope,
+        set: &BTreeMap<String, String>,
+        delete: &[String],
+        validate_only: bool,
+    ) -> Result<()> {
         let set = set.iter().map(|(name, value)| (name.trim(), Some(value.as_str())));
         let changes = set.chain(delete.iter().map(|name| (name.trim(), None)));
         let (kind, name) = scope.resource();
-        let request = requests::alter_configs(kind, &[name], changes);
+        let mut request = requests::alter_configs(kind, &[name], changes);
+        request.validate_only = validate_only;
         let response: IncrementalAlterConfigsResponse =
             self.call_for(scope, &incremental_alter_configs::API, &request)?;
         let result = only(response.responses)?;

@@ -17,7 +17,8 @@ pub struct ConfigError {
 pub struct InvalidValue(String);
 
 impl InvalidValue {
-    pub(crate) fn new(why: impl Display) -> InvalidValue {
+    /// A refusal with this reason.
+    pub fn new(why: impl Display) -> InvalidValue {
         InvalidValue(why.to_string())
     }
 }

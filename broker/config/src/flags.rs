@@ -141,6 +141,17 @@ pub enum ConsoleFlag {
     Off,
 }
 
+/// Who gets names from `/metrics` and the probes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MetricsFlag {
+    /// On a node with logins or ACLs, only a user who has Describe on the cluster. Otherwise
+    /// everyone.
+    Auto,
+    /// Everyone who reaches the port.
+    Open,
+}
+
 /// Who may change the schema registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -181,6 +192,10 @@ pub struct Flags {
     /// The port that the broker tells clients to connect to [default: the port it listens on]
     #[arg(long, env = "RINGLOG_ADVERTISED_PORT", value_name = "PORT", help_heading = NETWORK)]
     pub advertised_port: Option<u16>,
+    /// Further folders in which a change at run time may name a key store or a trust store. The
+    /// folders of the stores in the node's own configuration always count
+    #[arg(long, env = "RINGLOG_TLS_DIRS", value_name = "DIR,...", help_heading = NETWORK)]
+    pub tls_dirs: Option<String>,
     /// The id of this broker, which Kafka calls node.id [default: 1]
     #[arg(long, env = "RINGLOG_NODE_ID", value_name = "ID", help_heading = CLUSTER)]
     pub node_id: Option<i32>,
@@ -215,6 +230,10 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_ADD_USER_PASSWORD_FILE", value_name = "FILE")]
     #[arg(help_heading = CLUSTER)]
     pub add_user_password_file: Option<PathBuf>,
+    /// The files that mirrors may name with --source-config. The `bootstrap.servers` in each file
+    /// says for which addresses its login is [default: none]
+    #[arg(long, env = "RINGLOG_MIRROR_CONFIGS", value_name = "FILE,...", help_heading = CLUSTER)]
+    pub mirror_configs: Option<String>,
     /// How this broker exchanges records with other replicas [default: push]
     #[arg(long, env = "RINGLOG_REPLICATION", help_heading = CLUSTER)]
     pub replication: Option<ReplicationMode>,
@@ -232,7 +251,7 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_FIND_KAFKA_VOLUME", value_name = "BOOL", help_heading = STORAGE)]
     pub find_kafka_volume: Option<bool>,
     /// Give up the directories with these ids, because their disks are lost for good. Their
-    /// replicas begin empty, and fetch what other brokers have
+    /// replicas begin empty, also those of which no other broker has a copy
     #[arg(long, env = "RINGLOG_LOST_DIRS", value_name = "ID,...", help_heading = STORAGE)]
     pub lost_dirs: Option<String>,
     /// How safely a record must be stored before the broker acknowledges it [default: written]
@@ -307,6 +326,9 @@ pub struct Flags {
     /// has SASL if users log in, and otherwise the one between brokers or the first without SASL]
     #[arg(long, env = "RINGLOG_CONSOLE_LISTENER", value_name = "NAME", help_heading = MONITORING)]
     pub console_listener: Option<String>,
+    /// Who gets the names of topics and groups from /metrics and /health [default: auto]
+    #[arg(long, env = "RINGLOG_METRICS", help_heading = MONITORING)]
+    pub metrics: Option<MetricsFlag>,
     /// Who may change the schema registry at --http-listen [default: auto]
     #[arg(long, env = "RINGLOG_REGISTRY", help_heading = MONITORING)]
     pub registry: Option<RegistryFlag>,
@@ -367,6 +389,9 @@ impl Flags {
             console: self.console.or(weaker.console),
             console_hosts: self.console_hosts.or(weaker.console_hosts),
             console_listener: self.console_listener.or(weaker.console_listener),
+            metrics: self.metrics.or(weaker.metrics),
+            mirror_configs: self.mirror_configs.or(weaker.mirror_configs),
+            tls_dirs: self.tls_dirs.or(weaker.tls_dirs),
             registry: self.registry.or(weaker.registry),
             schema_registry: self.schema_registry.or(weaker.schema_registry),
             group_series: self.group_series.or(weaker.group_series),

@@ -11,7 +11,7 @@ use ringlog_wire::sasl::Secret;
 use ringlog_wire::security::SecurityProtocol;
 
 use crate::error::{InvalidValue, invalid};
-use crate::flags::{ConsoleFlag, RegistryFlag};
+use crate::flags::{ConsoleFlag, MetricsFlag, RegistryFlag};
 use crate::listeners;
 use crate::listeners::{Listener, ListenerId};
 use crate::origin::ConfigReport;
@@ -135,6 +135,8 @@ pub struct ConsoleConfig {
     pub is_automatic: bool,
     /// The host names, in lower case, under which a browser may open it.
     pub hosts: Vec<String>,
+    /// Whether `/metrics` and the probes tell names only after a login.
+    pub hides_names: bool,
     /// Who may change the broker's own schema registry.
     pub registry: RegistryAccess,
     /// Whose logins that registry offers.
@@ -231,6 +233,7 @@ pub(crate) fn resolve(
         report.problem(origins.of("--registry"), REGISTRY_CLOSED);
     }
     let console = ConsoleConfig {
+        hides_names: is_secured && flags.metrics != Some(MetricsFlag::Open),
         access,
         is_automatic,
         hosts,

@@ -19,6 +19,7 @@ mod image_checks;
 mod image_tests;
 mod listeners;
 mod memory;
+mod mirror_logins;
 mod mounted;
 mod origin;
 mod outgoing;
@@ -66,6 +67,7 @@ pub use self::ids::random_uuid;
 pub use self::listeners::{Listener, ListenerId};
 pub use self::memory::check_machine;
 use self::memory::{MEMORY_PER_DEFAULT_SHARD, MEMORY_PER_SHARD_MIN};
+pub use self::mirror_logins::MirrorLogins;
 pub use self::origin::ConfigOrigins;
 use self::origin::ConfigReport;
 use self::role::{ControllerRole, NodeRole};
@@ -103,6 +105,8 @@ pub struct Config {
     pub log_dirs: Vec<PathBuf>,
     /// The ids of the directories whose disks the operator has given up.
     pub lost_dirs: Vec<ringlog_wire::Uuid>,
+    /// The files that mirrors may name for the logins at their sources.
+    pub mirror_logins: MirrorLogins,
     /// The broker's listeners, at least one. A [`ListenerId`] is a position in this list.
     pub listeners: Vec<Listener>,
     /// The certificates of the listeners that have TLS.
@@ -442,6 +446,9 @@ impl Config {
         let has_kafka_configuration = sources.has_kafka_configuration();
         let mut statics = static_settings(&sources, &defaults, &mut report);
         let tier = tier::resolve(&sources, is_broker, &mut statics, &mut report);
+        let mirror_configs = sources.flags.mirror_configs.as_ref();
+        let mirror_logins =
+            MirrorLogins(sources.paths("--mirror-configs", mirror_configs, &mut report));
         let ConfigInputs { flags, mut origins, .. } = sources;
         let memory = memory::per_shard(memory, shards);
         let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
@@ -460,6 +467,7 @@ impl Config {
             data_dir: directories.data_dir,
             log_dirs: directories.log_dirs,
             lost_dirs: directories.lost,
+            mirror_logins,
             listeners,
             tls,
             logins,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringlog_metadata::access::STANDARD_AUTHORIZER;
 use ringlog_metadata::cluster::balance;
 use ringlog_metadata::defaults::BrokerDefaults;
-use ringlog_metadata::{access, broker_config, defaults, group_config, no_effect};
+use ringlog_metadata::{mistaken_names, access, broker_config, defaults, group_config, no_effect};
 
 use crate::error::{InvalidValue, invalid};
 use crate::origin::{ConfigDialect, ConfigReport, GivenSetting};
@@ -18,19 +18,6 @@ const NO_CONTROLLER: &str = "has no effect in this broker: it is not a controlle
 
 /// The plugins with which Kafka's controllers enforce an operator's rules.
 const POLICIES: [&str; 2] = ["alter.config.policy.class.name", "create.topic.policy.class.name"];
-
-/// How the letters of a name begin that was meant to guard access or records. Kafka ignores an
-/// unknown name, so `retention.ms=-1` in a broker's file ends with deleted records.
-const GUARDED_STARTS: [&str; 8] = [
-    "authorizer",
-    "authoriser",
-    "superuser",
-    "alloweveryone",
-    "logretention",
-    "retention",
-    "logcleanup",
-    "cleanuppolicy",
-];
 
 /// Pairs of settings of which the first must not exceed the second.
 const LOWER_AND_UPPER: [(&str, &str); 4] = [
@@ -71,7 +58,8 @@ pub(crate) fn resolve(
             warn_of_stronger_synonym(sources, setting, report);
         }
         let is_idle = !is_controller && broker_config::OF_CONTROLLERS.contains(&name.as_str());
-        let is_state = balance::STATE.contains(&name.as_str());
+        let is_state =
+            balance::STATE.contains(&name.as_str()) || name == broker_config::HIGHEST_SCHEMA_ID;
         let misplaced = is_idle.then_some(NO_CONTROLLER).or(is_state.then_some(ONLY_DYNAMIC));
         if let Some(reason) = no_effect::of_broker(name).or(misplaced) {
             without_effect.entry(reason).or_default().push(&given.origin.origin);
@@ -127,11 +115,6 @@ fn check(setting: &GivenSetting) -> Result<(), InvalidValue> {
 
 /// Refuses the settings with which a node would protect less than its operator expects.
 fn check_authorization(name: &str, value: &str) -> Result<(), InvalidValue> {
-    let is_misspelled = || {
-        let plain: String = name.to_lowercase().chars().filter(|it| it.is_alphabetic()).collect();
-        GUARDED_STARTS.iter().any(|start| plain.starts_with(start))
-            || ["clientauth", "protocolmap"].iter().any(|it| plain.contains(it))
-    };
     match name {
         "authorizer.class.name" if !["", STANDARD_AUTHORIZER].contains(&value.trim()) => {
             Err(invalid!(
@@ -141,8 +124,8 @@ fn check_authorization(name: &str, value: &str) -> Result<(), InvalidValue> {
             ))
         }
         "super.users" => access::super_users(value).map(drop).map_err(InvalidValue::new),
-        _ if !broker_config::is_known(name) && is_misspelled() => {
-            Err(invalid!("{UNKNOWN}. Correct or remove it"))
+        _ if mistaken_names::is_misspelled_guard(name) => {
+            Err(invalid!("{}", mistaken_names::explain(name)))
         }
         _ => Ok(()),
     }

@@ -10,9 +10,8 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use ringlog_metadata::broker_config;
-use ringlog_wire::Address;
-use ringlog_wire::properties;
 use ringlog_wire::sasl::Secret;
+use ringlog_wire::{Address, properties, text};
 
 use crate::flags::Flags;
 use crate::mounted::PropertiesFile;
@@ -157,7 +156,7 @@ impl ConfigInputs {
     pub(crate) fn add_properties(&mut self, path: &str, bytes: &[u8], level: SourcePriority) {
         self.properties_file = Some(PropertiesFile { path: path.into(), bytes: bytes.into() });
         // Each name in such a file would be unknown, which is only a warning.
-        if bytes.contains(&0) {
+        if text::unmarked(bytes).contains(&0) {
             let why = "the file has zero bytes, as text in UTF-16 does. Save it as UTF-8";
             return self.report.problem(path, why);
         }
@@ -176,9 +175,9 @@ impl ConfigInputs {
     }
 
     fn add_toml(&mut self, path: &str, bytes: &[u8]) {
-        let text = str::from_utf8(bytes).map_err(|error| format!("TOML must be UTF-8: {error}"));
+        let text = text::read(bytes).map_err(|error| format!("TOML must be UTF-8: {error}"));
         if let Some(text) = self.report.check(path, text) {
-            let file = file::parse(path, text, &mut self.report);
+            let file = file::parse(path, &text, &mut self.report);
             self.flags = file.flags;
             self.origins = file.origins;
             self.settings.extend(file.settings);
@@ -271,6 +270,21 @@ impl ConfigInputs {
     pub(crate) fn setting_of_listener(&self, listener: &str, name: &str) -> Option<GivenValue> {
         let own = format!("listener.name.{}.{name}", listener.to_lowercase());
         self.setting(&own).or_else(|| self.setting(name))
+    }
+
+    /// The absolute paths that the option `flag` lists.
+    pub(crate) fn paths(
+        &self,
+        flag: &str,
+        value: Option<&String>,
+        report: &mut ConfigReport,
+    ) -> Vec<PathBuf> {
+        let Some(given) = self.option(flag, value) else { return Vec::new() };
+        let paths = Vec::from_iter(given.items().map(PathBuf::from));
+        if let Some(path) = paths.iter().find(|path| path.is_relative()) {
+            report.problem(&given.origin, format!("expected an absolute path, found {path:?}"));
+        }
+        paths
     }
 
     /// The `value` of the option `flag` with its origin.

@@ -5,7 +5,8 @@
 //! for probes that restart the broker: it must not fail for a problem elsewhere in the cluster.
 //!
 //! To add a problem, put its facts into [`ShardSnapshot`] or [`ProcessStatus`], write a [`Check`],
-//! and list that in [`HEALTH_CHECKS`]. Its text must have [no path](crate::paths).
+//! and list that in [`HEALTH_CHECKS`]. Its text must have [no path](crate::paths). A stranger gets
+//! only the name of its function.
 
 mod saturation;
 
@@ -58,8 +59,16 @@ impl BrokerSnapshot {
     }
 
     fn run(&self, checks: &[Check]) -> Vec<String> {
-        let found = checks.iter().flat_map(|check| check(self));
-        found.map(|it| ringlog_bucket::without_message(&it)).collect()
+        self.find(checks).into_iter().map(|finding| finding.text).collect()
+    }
+
+    fn find(&self, checks: &[Check]) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for &Check { name, find } in checks {
+            let texts = find(self).into_iter().map(|text| ringlog_bucket::without_message(&text));
+            findings.extend(texts.map(|text| Finding { check: name, text }));
+        }
+        findings
     }
 
     fn any_shard(&self, test: impl Fn(&ShardSnapshot) -> bool) -> bool {
@@ -71,11 +80,31 @@ impl BrokerSnapshot {
     }
 }
 
-/// Looks for one kind of problem. Each text that it returns says what is wrong and what to do.
-type Check = fn(&BrokerSnapshot) -> Vec<String>;
+/// Looks for one kind of problem.
+#[derive(Clone, Copy)]
+struct Check {
+    name: &'static str,
+    /// Each text that this returns says what is wrong and what to do.
+    find: fn(&BrokerSnapshot) -> Vec<String>,
+}
+
+/// The checks with these functions, each under its function's name.
+macro_rules! checks {
+    ($($find:ident),* $(,)?) => { &[$(Check { name: stringify!($find), find: $find }),*] };
+}
+
+/// A problem, and the check that has found it.
+#[derive(Clone, Debug, PartialEq)]
+struct Finding {
+    check: &'static str,
+    text: String,
+}
+
+const NAMELESS: &str = "The details name topics and groups, so they need the login of a user who \
+    has Describe on the cluster. `ringlog cluster status` and the node's log have them too.";
 
 /// The problems that make `/health` answer 503.
-const HEALTH_CHECKS: &[Check] = &[
+const HEALTH_CHECKS: &[Check] = checks![
     silent_shards,
     stalled_or_failed,
     own_controller,
@@ -108,7 +137,7 @@ const HEALTH_CHECKS: &[Check] = &[
 ];
 
 /// What `/health` mentions without failing, because ordinary clients are still served.
-const WARNINGS: &[Check] = &[
+const WARNINGS: &[Check] = checks![
     new_address,
     unreachable_brokers,
     throttled_cpu,
@@ -133,7 +162,7 @@ const WARNINGS: &[Check] = &[
 
 /// The states in which `/ready` answers 503.
 const READINESS_CHECKS: &[Check] =
-    &[starting, silent_shards, failed_only_controller, no_usable_log, out_of_service];
+    checks![starting, silent_shards, failed_only_controller, no_usable_log, out_of_service];
 
 /// The answer of `/health` or `/ready`.
 #[derive(Clone, Debug, PartialEq)]
@@ -142,13 +171,15 @@ pub struct HealthVerdict {
     pub is_good: bool,
     /// The JSON body.
     pub body: Value,
+    /// The names of the checks that have found something, by the body's field for their texts.
+    checks: BTreeMap<&'static str, Vec<&'static str>>,
 }
 
 impl HealthVerdict {
     /// Runs the checks. `word` is the status if none of them finds anything.
     fn of(broker: &BrokerSnapshot, checks: &[Check], word: &str) -> HealthVerdict {
-        let mut reasons = broker.run(checks);
-        reasons.dedup();
+        let mut reasons = broker.find(checks);
+        reasons.dedup_by(|one, other| one.text == other.text);
         let is_good = reasons.is_empty();
         let opening = broker.status.opening;
         let mut body = match broker.shards {
@@ -164,10 +195,28 @@ impl HealthVerdict {
             }),
         };
         body["status"] = if is_good { word } else { "unavailable" }.into();
-        if !is_good {
-            body["reasons"] = reasons.into();
+        HealthVerdict { is_good, body, checks: BTreeMap::new() }.with("reasons", reasons)
+    }
+
+    /// Adds the `findings` to the body as this `field`, if there are any.
+    fn with(mut self, field: &'static str, findings: Vec<Finding>) -> HealthVerdict {
+        if !findings.is_empty() {
+            let (mut checks, texts): (Vec<_>, Vec<_>) =
+                findings.into_iter().map(|Finding { check, text }| (check, text)).unzip();
+            checks.dedup();
+            self.checks.insert(field, checks);
+            self.body[field] = texts.into();
         }
-        HealthVerdict { is_good, body }
+        self
+    }
+
+    /// The same verdict for a stranger. Each text gives way to the name of its check.
+    pub(crate) fn nameless(mut self) -> HealthVerdict {
+        for (field, checks) in &self.checks {
+            self.body[field] = json!(checks);
+            self.body["note"] = NAMELESS.into();
+        }
+        self
     }
 
     /// The body as one line.
@@ -179,12 +228,7 @@ impl HealthVerdict {
 /// Whether everything works. A long start is not a problem by itself.
 pub fn health(broker: &BrokerSnapshot) -> HealthVerdict {
     let word = if broker.is_starting() { "starting" } else { "healthy" };
-    let mut verdict = HealthVerdict::of(broker, HEALTH_CHECKS, word);
-    let warnings = broker.run(WARNINGS);
-    if !warnings.is_empty() {
-        verdict.body["warnings"] = warnings.into();
-    }
-    verdict
+    HealthVerdict::of(broker, HEALTH_CHECKS, word).with("warnings", broker.find(WARNINGS))
 }
 
 /// The reasons and the warnings of [`health`].
@@ -216,7 +260,7 @@ pub fn ready(broker: &BrokerSnapshot) -> HealthVerdict {
 /// Whether this process is ready, its replicas are in sync, its controller has its vote, and the
 /// others can find it. Then the next node may restart.
 pub fn caught_up(broker: &BrokerSnapshot) -> HealthVerdict {
-    let checks = [READINESS_CHECKS, &[new_address, replicas_behind, missing_vote]].concat();
+    let checks = [READINESS_CHECKS, checks![new_address, replicas_behind, missing_vote]].concat();
     HealthVerdict::of(broker, &checks, "caught up")
 }
 

@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod app;
+mod audience;
 mod body;
 mod certificates;
 mod guard;

@@ -1,42 +1,15 @@
 //! Keeps the paths of the machine out of what the HTTP port tells without a login.
 //!
 //! The facts behind `/health` and `/metrics` have a path in one place only, which is
-//! [`LogDirMetrics::path`]. For an anonymous reader, that field gets the directory's place in the
-//! configuration, such as `log.dirs[0]`, before any text is made from it.
+//! [`LogDirMetrics::path`]. For any reader but an operator, that field gets the directory's place
+//! in the configuration, such as `log.dirs[0]`, before any text is made from it.
 //!
 //! Invariant: no other text of a problem has a path from the configuration. It names the setting
 //! instead, and the node's log has the path.
 
-use hyper::HeaderMap;
-use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, absolute};
+use ringlog_config::{Config, absolute};
 use ringlog_metrics::ShardSnapshot;
 use ringlog_metrics::snapshot::LogDirMetrics;
-
-use crate::guard::{check_host, is_proxied};
-
-/// Who gets an answer of the HTTP port.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Audience {
-    /// Somebody who could see the paths in the console anyway.
-    Operator,
-    /// Anybody else.
-    Anonymous,
-}
-
-impl Audience {
-    /// The audience of a request without a login, which has these `headers`.
-    pub fn of(console: &ConsoleConfig, headers: &HeaderMap) -> Audience {
-        let is_open = matches!(console.access, ConsoleAccess::Open(_));
-        // With `--console auto`, the console is open only to this machine, and not behind a proxy.
-        let is_closed_for_proxy = console.is_automatic && is_proxied(headers);
-        let knows_host = check_host(headers, &console.hosts).is_ok();
-        if is_open && knows_host && !is_closed_for_proxy {
-            Audience::Operator
-        } else {
-            Audience::Anonymous
-        }
-    }
-}
 
 /// The names that stand for the node's directories.
 pub(crate) struct DirectoryNames {

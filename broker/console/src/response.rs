@@ -7,6 +7,9 @@ use hyper::{Response, StatusCode};
 
 pub(crate) const JSON: &str = "application/json";
 
+/// What a response with the status 401 asks for.
+pub(crate) const CHALLENGE: &str = "Basic realm=\"Ringlog\"";
+
 /// A page may load only this server's files, runs no inline script, and cannot be put into another
 /// site's frame. With Trusted Types, the browser also refuses every assignment to `innerHTML`.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \

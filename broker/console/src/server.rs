@@ -26,7 +26,7 @@ use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_shard::panics::contain;
 use ringlog_shard::tls::ServerTls;
-use ringlog_tools::registry::CLUSTER_ID_PATH;
+use ringlog_tools::registry::{CLUSTER_ID_PATH, cluster_fingerprint};
 use std::task::Poll;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -35,11 +35,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
 use crate::app::Console;
+use crate::audience::{Audience, Visitor};
 use crate::body::{OnBody, SMALL_BYTES};
 use crate::certificates::{AnyCertificate, Chain};
 use crate::guard::{check_browser, source};
 use crate::lock::lock;
-use crate::paths::Audience;
 use crate::registry::{ConnectionLogin, LoginProgress};
 use crate::response::HttpResponse;
 use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
@@ -303,6 +303,23 @@ async fn contained(
     .await
 }
 
+/// The audience of a request for a monitoring path, or the response that refuses it.
+async fn audience(
+    site: &HttpServices,
+    request: &Request<Incoming>,
+    peer: IpAddr,
+    chain: Chain,
+) -> Result<Audience, HttpResponse> {
+    if request.method() != Method::GET {
+        return Err(response::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."));
+    }
+    let headers = request.headers();
+    check_browser(headers, &site.config.hosts)
+        .map_err(|why| response::text(StatusCode::FORBIDDEN, why))?;
+    let visitor = Visitor { headers, peer, chain, connection: ConnectionLogin::of(request) };
+    Ok(Audience::of(visitor, &site.config, &site.registry).await?)
+}
+
 async fn route(
     site: &HttpServices,
     request: Request<Incoming>,
@@ -311,20 +328,23 @@ async fn route(
 ) -> HttpResponse {
     let path = request.uri().path();
     let mut response = match (MonitoringEndpoint::at(path), &site.console) {
-        (Some(endpoint), _) if request.method() == Method::GET => {
-            match check_browser(request.headers(), &site.config.hosts) {
-                Ok(()) => {
-                    let audience = Audience::of(&site.config, request.headers());
-                    site.endpoints.get(endpoint, audience).await.into()
+        (Some(endpoint), _) => match audience(site, &request, peer, chain).await {
+            Ok(audience) => site.endpoints.get(endpoint, audience).await.into(),
+            Err(refusal) => refusal,
+        },
+        (None, _) if path == CLUSTER_ID_PATH => {
+            match (audience(site, &request, peer, chain).await, site.registry.cluster_id()) {
+                (Err(refusal), _) => refusal,
+                (_, Err(why)) => response::text(StatusCode::SERVICE_UNAVAILABLE, &why.message),
+                // The id is the key of the salts that SCRAM makes up for unknown users.
+                (Ok(Audience::Stranger), Ok(id)) => {
+                    response::text(StatusCode::OK, &cluster_fingerprint(&id))
                 }
-                Err(why) => response::text(StatusCode::FORBIDDEN, why),
+                (Ok(Audience::Operator | Audience::Monitor), Ok(id)) => {
+                    response::text(StatusCode::OK, &id)
+                }
             }
         }
-        (Some(_), _) => response::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
-        (None, _) if path == CLUSTER_ID_PATH => match site.registry.cluster_id() {
-            Ok(id) => response::text(StatusCode::OK, &id),
-            Err(why) => response::text(StatusCode::SERVICE_UNAVAILABLE, &why.message),
-        },
         (None, _) if ringlog_registry::RegistryRequest::is_for_registry(path) => {
             return site.registry.respond(request, peer, chain).await;
         }

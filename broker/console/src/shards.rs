@@ -17,14 +17,16 @@ use ringlog_metrics::recent::RecentSamples;
 use ringlog_metrics::report::{PARTITIONS_MAX, ProcessInfo};
 use ringlog_metrics::snapshot::{CACHE_TIME, SNAPSHOT_TIMEOUT};
 use ringlog_metrics::status::SharedStatus;
+use ringlog_metrics::text::SeriesNames;
 use ringlog_metrics::{MetricsDetail, ShardQuery, ShardSnapshot, report};
 use ringlog_shard::{ShardId, ShardSender, process};
 use tokio::sync::oneshot;
 
+use crate::audience::Audience;
 use crate::health;
 use crate::health::{BrokerSnapshot, HealthVerdict};
 use crate::lag::GroupMetrics;
-use crate::paths::{Audience, DirectoryNames};
+use crate::paths::DirectoryNames;
 use crate::response::{HttpResponse, JSON, build_response};
 
 /// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
@@ -32,7 +34,7 @@ const WAITING_MAX: usize = 256;
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The paths that need no login.
+/// The paths that answer without a login. What they tell depends on their [`Audience`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MonitoringEndpoint {
     Metrics,
@@ -127,9 +129,9 @@ pub(crate) struct ShardQuerier {
     node_id: i32,
     started_seconds: f64,
     /// The last page of metrics for each [`Audience`]. Most nodes have only one of them.
-    pages: [Option<CachedResult<Bytes>>; 2],
+    pages: [Option<CachedResult<Bytes>>; Audience::COUNT],
     /// The facts for the last verdict, also for each audience.
-    broker_snapshots: [Option<CachedResult<BrokerSnapshot>>; 2],
+    broker_snapshots: [Option<CachedResult<BrokerSnapshot>>; Audience::COUNT],
     was_ready: bool,
     has_caught_up: bool,
     recent: RecentSamples,
@@ -153,8 +155,8 @@ impl ShardQuerier {
             clocks,
             node_id,
             started_seconds,
-            pages: [None, None],
-            broker_snapshots: [None, None],
+            pages: Default::default(),
+            broker_snapshots: Default::default(),
             was_ready: false,
             has_caught_up: false,
             recent: RecentSamples::new((clocks.now)()),
@@ -174,6 +176,7 @@ impl ShardQuerier {
             MonitoringEndpoint::Ready => self.ready(audience),
             MonitoringEndpoint::CaughtUp => self.caught_up(audience),
         };
+        let verdict = if audience == Audience::Stranger { verdict.nameless() } else { verdict };
         EndpointResponse { is_good: verdict.is_good, kind: JSON, body: verdict.line().into() }
     }
 
@@ -198,9 +201,16 @@ impl ShardQuerier {
             findings: health::findings(&broker_snapshot),
             status: broker_snapshot.status,
         };
-        let mut page = report::page(&broker_snapshot.snapshots, &info);
-        page += &self.recent.page((self.clocks.now)(), &broker_snapshot.snapshots, &info.status);
-        if let (Some(groups), Some(remote)) = (&mut self.groups, self.remote.get()) {
+        let names = match audience {
+            Audience::Operator | Audience::Monitor => SeriesNames::Shown,
+            Audience::Stranger => SeriesNames::Hidden,
+        };
+        let snapshots = &broker_snapshot.snapshots;
+        let mut page = report::page(snapshots, &info, names);
+        page += &self.recent.page((self.clocks.now)(), snapshots, &info.status, names);
+        if let (Some(groups), Some(remote), SeriesNames::Shown) =
+            (&mut self.groups, self.remote.get(), names)
+        {
             page += &groups.page(remote);
         }
         let page: Bytes = page.into();
@@ -246,7 +256,7 @@ impl ShardQuerier {
     fn take_snapshot(&self, detail: MetricsDetail, audience: Audience) -> BrokerSnapshot {
         let shards = self.shards();
         let mut snapshots = self.ask(detail);
-        if audience == Audience::Anonymous {
+        if audience != Audience::Operator {
             self.directory_names.replace_paths(&mut snapshots);
         }
         let mut status = self.status.lock().clone();

@@ -112,7 +112,12 @@ metrics:
   # The annotations prometheus.io/scrape, port and scheme on each pod.
   annotations: true
   # A PodMonitor for the Prometheus Operator, with the labels by which your Prometheus selects it.
-  podMonitor: {enabled: false, labels: {}}
+  podMonitor:
+    enabled: false
+    labels: {}
+    # A Secret with the `username` and `password` of a user who has Describe on the cluster. With `sasl`,
+    # the series of topics and groups need this login.
+    loginSecret: ""
 
 # How long a start may take before Kubernetes restarts the node. After a crash, a node checks its logs first.
 startupSeconds: 1800

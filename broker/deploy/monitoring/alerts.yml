@@ -205,6 +205,17 @@ groups:
             The node is near a limit, such as that of its connections or its disk, or one client has
             reached its own limit. `ringlog cluster status` names the largest user and the remedy.
 
+      - alert: RinglogMetricsLackLogin
+        expr: ringlog_metrics_names_hidden == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus does not log in at {{ $labels.instance }}."
+          description: >-
+            The series of topics, groups and mirrors are missing, so their alerts cannot fire. Give
+            the scrape job the basic_auth of a user who has Describe on the cluster.
+
       - alert: RinglogNodeUnhealthy
         expr: ringlog_healthy == 0
         for: 15m

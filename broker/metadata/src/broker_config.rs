@@ -72,6 +72,10 @@ pub const CREATION_RATE: &str = "max.connection.creation.rate";
 /// The setting that limits the copying between a broker's log directories.
 pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
+/// The default of the cluster in which the schema registry keeps the highest id that it has given
+/// out, so that the id survives the topic `_schemas`.
+pub const HIGHEST_SCHEMA_ID: &str = "ringlog.registry.highest.id";
+
 /// The settings that have an effect only on a controller of a cluster.
 pub const OF_CONTROLLERS: [&str; 7] = [
     "auto.leader.rebalance.enable",
@@ -259,6 +263,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "ringlog.auto.balance.plan", Text, NONE, Dynamic;
     "ringlog.auto.balance.throttled.rate", Long(1, LONG_MAX), NONE, Dynamic;
     "ringlog.durability", Word(DURABILITIES), "written", Dynamic;
+    "ringlog.registry.highest.id", Int(0, INT_MAX), "0", Dynamic;
     "ringlog.remote.storage", Text, NONE, Static;
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
     "security.inter.broker.protocol", Word(PROTOCOLS), "PLAINTEXT", Static;
@@ -362,7 +367,7 @@ pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), InvalidSetting> {
     if broker.is_empty() {
         refuse("These configs need a broker id, they have no cluster default", is_per_broker)?;
     } else {
-        refuse("These configs apply only to the whole cluster", is_for_balancing)?;
+        refuse("These configs apply only to the whole cluster", is_for_cluster)?;
     }
     Ok(())
 }
@@ -373,8 +378,8 @@ pub fn is_for_sasl(name: &str) -> bool {
     name.contains("sasl.") || name.ends_with("connections.max.reauth.ms")
 }
 
-fn is_for_balancing(name: &str) -> bool {
-    name.starts_with("ringlog.auto.balance.")
+fn is_for_cluster(name: &str) -> bool {
+    name.starts_with("ringlog.auto.balance.") || name == HIGHEST_SCHEMA_ID
 }
 
 /// Neither Ringlog nor Kafka would ever read such a setting.

@@ -54,8 +54,9 @@ const TOPICS: &[(&str, &str)] = &[
      "A partition is due for compaction once it has an uncompacted record that is older than \
       this, in milliseconds."),
     ("max.decompressed.message.bytes",
-     "The largest decompressed record that Kafka accepts, in bytes. Ringlog has a fixed limit of \
-      1 GiB for a batch, or 100 MiB in a compacted topic."),
+     "The largest record that a producer may send in a compressed batch, in bytes after its \
+      decompression. A lower value than the default overrides ringlog.validation=header. A whole \
+      batch may decompress to 1 GiB, or to 100 MiB in a compacted topic."),
     ("max.message.bytes",
      "The size of the largest record batch that the broker accepts, in bytes."),
     ("message.timestamp.after.max.ms",
@@ -418,6 +419,9 @@ const BROKERS: &[(&str, &str)] = &[
      "The controller sets this default of the cluster while it moves replicas. It is the bytes per \
       second that each broker may send and receive for the moves. It has no effect in a \
       configuration file."),
+    ("ringlog.registry.highest.id",
+     "The schema registry keeps the highest id that it has given out in this default of the \
+      cluster, and gives out only higher ones. It has no effect in a configuration file."),
     ("ringlog.remote.storage",
      "The bucket of tiered storage. This is --remote-storage for a properties file."),
     ("security.inter.broker.protocol",

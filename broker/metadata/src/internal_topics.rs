@@ -4,6 +4,8 @@ use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig};
 use ringlog_wire::batch::Compression;
 use serde::{Deserialize, Serialize};
 
+use crate::MetadataImage;
+use crate::broker_config::HIGHEST_SCHEMA_ID;
 use crate::defaults::BrokerDefaults;
 use crate::names::SHARE_STATE_TOPIC;
 
@@ -13,6 +15,24 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The topic of the schema registry. It has no coordinator, and clients see an ordinary topic.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
+
+/// The highest id that the schema registry may have given out, or 0.
+pub fn highest_schema_id(image: &MetadataImage) -> i32 {
+    image.cluster_config(HIGHEST_SCHEMA_ID).and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+}
+
+/// What is lost with the records of a topic in which the cluster keeps its own state.
+pub fn dependents_of(topic: &str) -> Option<&'static str> {
+    Some(match topic {
+        OFFSETS_TOPIC => "the committed offsets of all groups, whose consumers would start anew",
+        TRANSACTIONS_TOPIC => "the state of all transactions, which could no longer be committed",
+        SHARE_STATE_TOPIC => "the progress of all share groups, which would start anew",
+        SCHEMAS_TOPIC => {
+            "all schemas of the schema registry, without which their messages cannot be decoded"
+        }
+        _ => return None,
+    })
+}
 
 /// The topic of the schema registry, with as many replicas as committed offsets have.
 pub fn schemas_topic(defaults: &BrokerDefaults) -> CreatableTopic {

@@ -43,6 +43,7 @@ pub mod internal_topics;
 mod isolation;
 pub mod map;
 pub mod mirror;
+pub mod mistaken_names;
 pub mod no_effect;
 mod offset_reset;
 pub mod placement;

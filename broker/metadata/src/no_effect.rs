@@ -24,17 +24,13 @@ const UNKNOWN: &str = "has no effect: Kafka 4.4 has no broker setting of this na
 
 /// Why a topic setting has no effect; `None` if the broker behaves as it says.
 pub fn of_topic(name: &str) -> Option<&'static str> {
-    const NAMES: [&str; 5] = [
-        "compression.lz4.level",
-        "max.decompressed.message.bytes",
-        "preallocate",
-        "remote.copy.lag.bytes",
-        "remote.copy.lag.ms",
-    ];
+    const NAMES: [&str; 4] =
+        ["compression.lz4.level", "preallocate", "remote.copy.lag.bytes", "remote.copy.lag.ms"];
     NAMES.contains(&name).then_some(UNUSED)
 }
 
-fn of_group(name: &str) -> Option<&'static str> {
+/// Why a group setting has no effect; `None` if the broker behaves as it says.
+pub fn of_group(name: &str) -> Option<&'static str> {
     group_config::WITHOUT_EFFECT.iter().any(|setting| setting.name == name).then_some(UNUSED)
 }
 
@@ -56,6 +52,11 @@ pub fn of_broker(name: &str) -> Option<&'static str> {
         _ if broker_config::is_known(base) => Some(UNUSED),
         _ => Some(UNKNOWN),
     }
+}
+
+/// Whether neither Ringlog nor Apache Kafka has a broker setting of this name.
+pub fn is_unknown_to_brokers(name: &str) -> bool {
+    of_broker(name) == Some(UNKNOWN)
 }
 
 /// Warnings about the settings without effect that `delta` sets or changes, one line per reason.

@@ -40,11 +40,17 @@ pub enum BatchValidation {
     Header,
 }
 
+/// The default of `max.decompressed.message.bytes`, which is the size of Java's largest array.
+const INFLATED_RECORD_BYTES_DEFAULT: i64 = 2_147_483_639;
+
 /// The rules for a partition's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicRules {
     /// `max.message.bytes`: the maximum size in bytes of a batch as the producer sent it.
     pub message_bytes_max: usize,
+    /// `max.decompressed.message.bytes`: the maximum size in bytes of a record in a compressed
+    /// batch, after its decompression.
+    pub inflated_record_bytes_max: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
     /// `message.timestamp.before.max.ms`: how far a record's time may lie in the past.
@@ -76,6 +82,7 @@ impl Default for TopicRules {
     fn default() -> TopicRules {
         TopicRules {
             message_bytes_max: usize::MAX,
+            inflated_record_bytes_max: usize::MAX,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: i64::MAX,
@@ -194,8 +201,12 @@ impl TopicRules {
     /// The rules of `topic`.
     pub fn of(sources: ConfigSources<'_>, topic: &str) -> TopicRules {
         let values = TopicConfigValues { sources, topic };
+        let inflated_record_bytes_max = values.number("max.decompressed.message.bytes");
+        // A limit that somebody has chosen must hold, and only decompression can enforce it.
+        let limits_records = inflated_record_bytes_max < INFLATED_RECORD_BYTES_DEFAULT;
         TopicRules {
             message_bytes_max: usize::try_from(values.number("max.message.bytes")).unwrap_or(0),
+            inflated_record_bytes_max: usize::try_from(inflated_record_bytes_max).unwrap_or(0),
             timestamp_type: match values.text("message.timestamp.type").as_str() {
                 "LogAppendTime" => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,
@@ -205,7 +216,7 @@ impl TopicRules {
             recompress: values.recompress(),
             compacted: values.cleanup().compact,
             validation: match values.text(topic_config::VALIDATION).as_str() {
-                "header" => BatchValidation::Header,
+                "header" if !limits_records => BatchValidation::Header,
                 _ => BatchValidation::Records,
             },
             min_isr: values.number(topic_config::MIN_INSYNC_REPLICAS).max(1) as usize,

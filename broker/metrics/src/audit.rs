@@ -6,13 +6,17 @@
 //! - The lines are rate-limited, but no principal can use up the lines of another.
 //! - Attempts that change nothing have a budget of their own, and so has each action. So a flood of
 //!   cheap requests cannot hide a real change.
+//! - Clients commit offsets as a part of their work. So each group has lines of its own for that,
+//!   and a flood in one group cannot hide a reset of another.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlog_metadata::access::Principal;
+use ringlog_shard::{ConnId, ShardId};
 use ringlog_wire::ErrorCode;
 
 use crate::text::PrometheusText;
@@ -38,6 +42,31 @@ struct LineRate {
 const CHANGES: LineRate = LineRate { burst: 10_000, per_second: 20 };
 /// The rate for attempts that have changed nothing. They cost their sender nearly nothing.
 const ATTEMPTS: LineRate = LineRate { burst: 100, per_second: 1 };
+
+/// The lines of each group, which come before those of its principal.
+const GROUP_FLOOR: LineRate = LineRate { burst: 1000, per_second: 1 };
+/// The most groups' budgets that are in use at a time. Otherwise new groups would have no limit.
+const GROUP_FLOORS_MAX: usize = 10_000;
+/// How many commits of a connection to a group may be resets. A tool needs one.
+const COMMITS_OF_A_TOOL: u32 = 2;
+/// A connection that has not committed for this many seconds counts as new. Jobs commit at each
+/// checkpoint, and Kafka closes a connection that is idle for so long.
+const ROUTINE_TICKS: u64 = 600;
+/// The most connections and groups whose commits are counted. Each takes about 100 bytes.
+const COMMITTERS_MAX: usize = 100_000;
+
+/// Tells the connections of a node apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ConnectionKey(pub ShardId, pub ConnId);
+
+/// The kinds of lines for which each group has a budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupLines {
+    /// A committed offset goes back.
+    Rewinds,
+    /// Any other change of the group.
+    Others,
+}
 
 /// The way by which a request has reached this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,6 +199,21 @@ pub struct Auditor {
 impl Auditor {
     /// Writes one line, unless the actor's principal has used up its lines.
     pub fn record(&self, change: Change<'_>) {
+        self.write(change, None);
+    }
+
+    /// Like [`Auditor::record`], but the line comes from the group's own budget while that lasts.
+    pub fn record_for_group(&self, group: &str, kind: GroupLines, change: Change<'_>) {
+        self.write(change, Some((digest(group), kind)));
+    }
+
+    /// Counts a commit from outside the group. Returns whether the connection keeps making them.
+    pub fn note_commit(&self, connection: ConnectionKey, group: &str) -> bool {
+        let key = digest((connection, group));
+        self.log.lock().note_commit(key)
+    }
+
+    fn write(&self, change: Change<'_>, group: Option<(u64, GroupLines)>) {
         let Actor { principal, address, client_id, via } = &self.actor;
         let Change { action, resource, old, new, outcome } = change;
         let owner = BudgetOwner {
@@ -177,9 +221,12 @@ impl Auditor {
             action,
             is_for_changes: outcome.may_be_change(),
         };
-        if !self.log.lock().take_line(owner) {
+        let mut budgets = self.log.lock();
+        let has_floor = group.is_some_and(|group| budgets.take_group_line(&owner, group));
+        if !has_floor && !budgets.take_line(owner) {
             return;
         }
+        drop(budgets);
         // The log quotes and escapes a field that is a string, but not one that has `%`.
         tracing::info!(
             target: LOGGER,
@@ -273,6 +320,11 @@ struct LineBudget {
 #[derive(Debug, Default)]
 struct LineBudgets {
     by_owner: BTreeMap<BudgetOwner, LineBudget>,
+    /// The part of each group's burst that is used up, by the digest of the group's id.
+    by_group: BTreeMap<(BudgetOwner, (u64, GroupLines)), u32>,
+    /// The number of commits and the tick of the last one, by the digest of a connection and a
+    /// group.
+    committers: BTreeMap<u64, (u32, u64)>,
     ticks: u64,
     counts: AuditCounts,
 }
@@ -296,9 +348,41 @@ impl LineBudgets {
         false
     }
 
+    /// Whether a group's own budget has one more line for a change.
+    fn take_group_line(&mut self, owner: &BudgetOwner, group: (u64, GroupLines)) -> bool {
+        let key = (owner.clone(), group);
+        let has_room = self.by_group.len() < GROUP_FLOORS_MAX || self.by_group.contains_key(&key);
+        if !owner.is_for_changes || !has_room {
+            return false;
+        }
+        let spent = self.by_group.entry(key).or_default();
+        let has_line = *spent < GROUP_FLOOR.burst;
+        *spent += u32::from(has_line);
+        self.counts.written += u64::from(has_line);
+        has_line
+    }
+
+    /// See [`Auditor::note_commit`]. A commit that cannot be counted gets its lines.
+    fn note_commit(&mut self, key: u64) -> bool {
+        if self.committers.len() >= COMMITTERS_MAX && !self.committers.contains_key(&key) {
+            return false;
+        }
+        let (commits, last_tick) = self.committers.entry(key).or_default();
+        *commits = commits.saturating_add(1);
+        *last_tick = self.ticks;
+        *commits > COMMITS_OF_A_TOOL
+    }
+
     /// Lets a second pass. Returns the owners about whom a warning is due, with their counts.
     fn tick(&mut self) -> Vec<(BudgetOwner, u64)> {
         self.ticks += 1;
+        self.by_group.retain(|_, spent| {
+            *spent = spent.saturating_sub(GROUP_FLOOR.per_second);
+            *spent > 0
+        });
+        if self.ticks.is_multiple_of(SUMMARY_TICKS) {
+            self.committers.retain(|_, (_, last_tick)| self.ticks - *last_tick < ROUTINE_TICKS);
+        }
         let mut summaries = Vec::new();
         for (owner, budget) in &mut self.by_owner {
             budget.spent = budget.spent.saturating_sub(owner.rate().per_second);
@@ -309,6 +393,11 @@ impl LineBudgets {
         self.by_owner.retain(|_, budget| budget.spent > 0 || budget.suppressed > 0);
         summaries
     }
+}
+
+/// A group's id may have 32 KB, so the tables keep only a digest.
+fn digest(key: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
 }
 
 /// Formats `value`, and stops after `bytes_max` bytes. An ellipsis marks a text that was cut.
@@ -384,6 +473,17 @@ mod tests {
         let summaries = Vec::from_iter((0..ATTEMPTS.burst).flat_map(|_| budgets.tick()));
         assert_eq!(summaries, [(flooder, 7 + 2)]);
         assert!(budgets.by_owner.is_empty());
+    }
+
+    #[test]
+    fn a_connection_that_keeps_committing_is_routine_until_it_pauses() {
+        let mut budgets = LineBudgets::default();
+        assert_eq!(
+            [1, 1, 1, 2, 1].map(|key| budgets.note_commit(key)),
+            [false, false, true, false, true]
+        );
+        (0..ROUTINE_TICKS).for_each(|_| drop(budgets.tick()));
+        assert!(!budgets.note_commit(1));
     }
 
     #[test]

@@ -10,13 +10,13 @@ pub(crate) fn families(text: &mut PrometheusText, status: &ProcessStatus) {
     text.family("ringlog_backup_age_seconds", MetricKind::Gauge, help);
     let metadata = shards().filter_map(|it| it.metadata_age_ms).max();
     let offsets = shards().filter_map(|it| it.offsets_age_ms).max();
-    for (backup, age_ms) in [("metadata", metadata), ("offsets", offsets)] {
+    let schemas = shards().filter_map(|it| it.schemas_age_ms).max();
+    for (backup, age_ms) in [("metadata", metadata), ("offsets", offsets), ("schemas", schemas)] {
         if let Some(age_ms) = age_ms {
             text.sample(&[("backup", backup)], age_ms as f64 / 1000.0);
         }
     }
-    let help =
-        "Attempts to update a backup of the metadata or of committed offsets that have failed.";
+    let help = "Attempts to update a backup in the bucket that have failed.";
     let failures: u64 = shards().map(|it| it.failures).sum();
     text.counter("ringlog_backup_failures_total", help, failures);
 }

@@ -106,7 +106,8 @@ impl OfflineCause {
             }
             OfflineCause::DirectoryAbsent => {
                 "the replica may be in a log directory that is absent: bring that disk back and \
-                 restart the broker, or reassign the replica to another broker"
+                 restart the broker. If the disk is lost for good, start once with the --lost-dirs \
+                 that the broker's log names"
             }
             OfflineCause::NoDirectory => {
                 "no log directory takes new replicas: check the disks, the replica is created by \

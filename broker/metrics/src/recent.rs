@@ -13,7 +13,7 @@ use super::{Histogram, ShardSnapshot, connections};
 use crate::quorum::QuorumMetrics;
 use crate::snapshot::ListenerMetrics;
 use crate::status::ProcessStatus;
-use crate::text::{MetricKind, PrometheusText};
+use crate::text::{MetricKind, PrometheusText, SeriesNames};
 
 /// The default of Kafka's `metrics.sample.window.ms`.
 const SAMPLE_TIME: Duration = Duration::from_secs(30);
@@ -75,6 +75,7 @@ impl RecentSamples {
         now: Instant,
         snapshots: &[ShardSnapshot],
         status: &ProcessStatus,
+        names: SeriesNames,
     ) -> String {
         let sample = CounterSample::of(snapshots, status);
         if now >= self.newer.0 + SAMPLE_TIME {
@@ -83,7 +84,7 @@ impl RecentSamples {
         let (since, before) = &self.older;
         let seconds = now.saturating_duration_since(*since).as_secs_f64().max(1.0);
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
-        let mut text = PrometheusText::default();
+        let mut text = PrometheusText::new(names);
         latencies(&mut text, &sample, before);
         listeners(&mut text, &sample, before, rate);
         if let Some(quorum) = sample.quorum {

@@ -19,7 +19,7 @@ use crate::refusals::ResponsibleParty;
 use crate::resources::ExhaustedResource;
 use crate::snapshot::{PartitionMetrics, ShardMetrics, shortages};
 use crate::status::{ControllerStatus, HealthFindings, ProcessStatus};
-use crate::text::{MetricKind, PrometheusText, Row};
+use crate::text::{MetricKind, PrometheusText, Row, SeriesNames};
 
 /// The most topics that get their own series, in order of name. The remaining topics are summed
 /// under [`OTHER`].
@@ -46,8 +46,12 @@ pub struct ProcessInfo {
 }
 
 /// Renders the metrics page. `snapshots` has one entry for each shard that answered.
-pub fn page(snapshots: &[ShardSnapshot], info: &ProcessInfo) -> String {
-    let mut text = PrometheusText::default();
+pub fn page(snapshots: &[ShardSnapshot], info: &ProcessInfo, names: SeriesNames) -> String {
+    let mut text = PrometheusText::new(names);
+    let help = "1 if this page lacks the series that name topics, groups and mirrors, because its \
+                reader has not logged in.";
+    let is_incomplete = names == SeriesNames::Hidden && !snapshots.is_empty();
+    text.gauge("ringlog_metrics_names_hidden", help, u8::from(is_incomplete));
     let shards: Vec<LabelledShard<'_>> = snapshots
         .iter()
         .filter_map(|snapshot| {

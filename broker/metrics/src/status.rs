@@ -203,6 +203,8 @@ pub struct BackupStatus {
     pub metadata_age_ms: Option<i64>,
     /// The same for the oldest backup of the shard's group coordinators, if it has any.
     pub offsets_age_ms: Option<i64>,
+    /// The same for the schemas, if the shard leads their topic.
+    pub schemas_age_ms: Option<i64>,
     /// How many attempts have failed since the start.
     pub failures: u64,
     /// What is wrong with one of the backups, and what to do about it.

@@ -21,11 +21,32 @@ pub enum MetricKind {
     Untyped,
 }
 
+/// The labels whose values are numbers, or words of Ringlog and of the node's configuration. Any
+/// other label may have a name that a user has chosen.
+#[rustfmt::skip]
+const NAMELESS_LABELS: [&str; 28] = [
+    "backend", "backup", "clientid", "current_state", "dir", "error", "event", "fault", "id",
+    "kind", "listener", "networkProcessor", "networkprocessor", "node_id", "op", "outcome", "path",
+    "quantile", "quota", "reason", "request", "resource", "shard", "state", "to", "type", "use",
+    "version",
+];
+
+/// Whether a page has the series that name topics, groups, mirrors or clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SeriesNames {
+    /// It has all series.
+    #[default]
+    Shown,
+    /// It has only those whose labels are known to name nothing.
+    Hidden,
+}
+
 /// A metrics page that is being written.
 #[derive(Debug, Default)]
 pub struct PrometheusText {
     out: String,
     family: &'static str,
+    names: SeriesNames,
 }
 
 /// A metric family: its name, type, help text, and the function that reads its value.
@@ -35,6 +56,16 @@ pub type Row<T> = (&'static str, MetricKind, &'static str, fn(&T) -> u64);
 pub type Label<'a> = (&'a str, &'a str);
 
 impl PrometheusText {
+    /// An empty page.
+    pub fn new(names: SeriesNames) -> PrometheusText {
+        PrometheusText { names, ..PrometheusText::default() }
+    }
+
+    fn hides(&self, labels: &[Label<'_>]) -> bool {
+        self.names == SeriesNames::Hidden
+            && labels.iter().any(|(name, _)| !NAMELESS_LABELS.contains(name))
+    }
+
     /// Begins a family; its samples follow.
     pub fn family(&mut self, name: &'static str, kind: MetricKind, help: &'static str) {
         let kind = match kind {
@@ -49,6 +80,9 @@ impl PrometheusText {
 
     /// One sample of the family.
     pub fn sample(&mut self, labels: &[Label<'_>], value: impl Display) {
+        if self.hides(labels) {
+            return;
+        }
         self.out.push_str(self.family);
         self.labels(labels, None);
         self.line(format_args!(" {value}\n"));
@@ -82,6 +116,9 @@ impl PrometheusText {
 
     /// One histogram of the family.
     pub fn histogram(&mut self, labels: &[Label<'_>], histogram: &Histogram) {
+        if self.hides(labels) {
+            return;
+        }
         let name = self.family;
         for (bound, count) in histogram.cumulative() {
             self.line(format_args!("{name}_bucket"));

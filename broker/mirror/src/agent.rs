@@ -127,12 +127,10 @@ impl Agent {
 
     /// The connections to the source.
     fn source(&mut self, mirror: &Mirror) -> Result<&mut Admin> {
-        let is_same = |old: &Mirror| {
-            (&old.source, &old.source_config) == (&mirror.source, &mirror.source_config)
-        };
-        self.source.take_if(|(old, _)| !is_same(old));
+        self.source.take_if(|(old, _)| !old.has_same_source(mirror));
         if self.source.is_none() {
-            let admin = Admin::connect(&source::bootstrap(mirror)?).map_err(explain)?;
+            let bootstrap = source::bootstrap(&self.own.node.config.mirror_logins, mirror)?;
+            let admin = Admin::connect(&bootstrap).map_err(explain)?;
             self.source = Some((mirror.clone(), admin));
         }
         Ok(&mut self.source.as_mut().expect("it was just set").1)

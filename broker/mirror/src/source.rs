@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
 use ringlog_client::{Admin, BootstrapServers, Error, Result, SecurityConfig, check, requests};
+use ringlog_config::MirrorLogins;
 use ringlog_metadata::internal_topics::SCHEMAS_TOPIC;
 use ringlog_metadata::mirror::{self, FOLLOWED_SETTINGS, Mirror, TopicOfSource};
 use ringlog_metadata::names;
@@ -20,8 +21,6 @@ const RESPONSE_BYTES_MAX: u32 = 32 << 20;
 const RESPONSE_ELEMENTS_MAX: usize = 1_600_000;
 /// The most topics whose settings one request asks for.
 const TOPICS_PER_REQUEST: usize = 500;
-/// The most bytes of the file of `--source-config`.
-const LOGIN_FILE_BYTES_MAX: u64 = 1 << 20;
 /// The most bytes of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
@@ -39,28 +38,25 @@ pub fn pattern(text: &str) -> Result<Regex> {
     })
 }
 
-/// Reads the TLS and the login in the file of `--source-config`.
+/// Reads the TLS and the login in a mirror's file of `--source-config`, if it has one.
 ///
 /// # Errors
-/// The file or a store that it names cannot be used. The message quotes no value of the file.
-#[allow(clippy::disallowed_methods, reason = "no shard calls this")]
-pub fn security(path: &str) -> Result<SecurityConfig> {
-    // A client chooses the path, and a device or a pipe would never end.
-    let is_odd = |file: std::fs::Metadata| !file.is_file() || file.len() > LOGIN_FILE_BYTES_MAX;
-    if std::fs::metadata(path).is_ok_and(is_odd) {
-        return Err(Error::invalid("it is no regular file of at most 1 MiB"));
+/// The file is not among the `logins`, is for other addresses, or cannot be used. The message
+/// quotes no value of the file.
+pub fn security(logins: &MirrorLogins, mirror: &Mirror) -> Result<SecurityConfig> {
+    match logins.read(mirror).map_err(|why| Error::invalid(why.to_string()))? {
+        Some(file) => SecurityConfig::of(file, drop),
+        None => Ok(SecurityConfig::default()),
     }
-    SecurityConfig::read(path, drop)
 }
 
 /// The source's brokers, with the TLS and the login that this machine's file gives.
 ///
 /// # Errors
 /// As for [`security`].
-pub fn bootstrap(mirror: &Mirror) -> Result<BootstrapServers> {
-    let security = mirror.source_config.as_deref().map(security).transpose();
+pub fn bootstrap(logins: &MirrorLogins, mirror: &Mirror) -> Result<BootstrapServers> {
     let SecurityConfig { tls, credentials } =
-        security.map_err(|error| error.about("the file of --source-config"))?.unwrap_or_default();
+        security(logins, mirror).map_err(|error| error.about("the file of --source-config"))?;
     let bootstrap = BootstrapServers::new(&mirror.source).with_timeout(TIMEOUT);
     let bootstrap = bootstrap.with_response_limits(RESPONSE_BYTES_MAX, RESPONSE_ELEMENTS_MAX);
     Ok(bootstrap

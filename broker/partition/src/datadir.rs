@@ -44,7 +44,7 @@ pub use member::{
     controller_format_steps, controller_steps, founding_step, member_format_steps,
     promised_directory,
 };
-pub use restore::{is_left_by_restore, restore_steps, restoring_step};
+pub use restore::{RestoredLog, is_left_by_restore, restore_steps, restoring_step};
 use ringlog_metadata::bootstrap::NodeIdentity;
 use ringlog_metadata::{format, ids};
 use ringlog_storage::checkpoint::MetaProperties;

@@ -296,6 +296,10 @@ fn check_records(
     codecs: &mut Codecs,
 ) -> Result<(), ProduceError> {
     let rules = context.rules;
+    if summary.inflated_record_bytes_max > rules.inflated_record_bytes_max {
+        let why = "A decompressed record is larger than max.decompressed.message.bytes.";
+        return Err(ProduceError::new(ErrorCode::InvalidRecord, why));
+    }
     let is_ours = is_marked(batch.header(), rules);
     let lacks_keys = rules.compacted && summary.null_keys > 0;
     // If timestamps overflowed, the summary is useless, so check each record.

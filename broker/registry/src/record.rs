@@ -35,6 +35,11 @@ impl RegistryRecord {
         Self { key: key.to_bytes(), value: Some(to_json(value).into_bytes()) }
     }
 
+    /// The id that the record gives to a schema, or keeps taken.
+    pub fn schema_id(&self) -> Option<SchemaId> {
+        SalvagedFields::of(&self.key, self.value.as_ref()?).id
+    }
+
     pub(crate) fn retire(id: SchemaId, guid: Option<Guid>) -> Self {
         Self::new(&RecordKey::Noop { retired: Some(id) }, &RetiredSchemaId { guid })
     }

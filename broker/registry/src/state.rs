@@ -35,7 +35,9 @@ pub struct Registry {
     configs: BTreeMap<RecordKey, CompatibilityConfig>,
     modes: BTreeMap<RecordKey, ModeRecordValue>,
     /// The highest id in any record so far, or 0.
-    pub(crate) highest_id: SchemaId,
+    pub highest_id: SchemaId,
+    /// An id up to which all may have been given out, although the topic does not show that.
+    pub reserved_id: SchemaId,
     /// The highest id that a NOOP record has retired, or 0.
     highest_retired_id: SchemaId,
     /// The ids of removed or unreadable schemas, with the GUID if it is known.
@@ -94,6 +96,7 @@ impl Registry {
             configs: BTreeMap::new(),
             modes: BTreeMap::new(),
             highest_id: SchemaId(0),
+            reserved_id: SchemaId(0),
             highest_retired_id: SchemaId(0),
             retired: BTreeMap::new(),
             spellings: BTreeMap::new(),

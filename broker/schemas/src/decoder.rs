@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringlog_client::{DecodedPayload, Header, Message, Payload, UndecodablePayload, now};
-use ringlog_registry::{ResolvedSchema, SchemaFormat, SchemaId, topic_of};
+use ringlog_registry::{ResolvedSchema, SchemaFormat, topic_of};
 
 use crate::format::shortened;
 use crate::source::{SchemaCache, resolve, text_bytes};
@@ -56,27 +56,32 @@ impl<'a> MessageDecoder<'a> {
     /// This can block for several seconds.
     pub fn decode(&self, topic: &str, message: &mut Message) {
         if let Some(key) = &mut message.key {
-            // Each `long` from 0 to 2^56 begins like a payload with an id.
-            let is_id = |id| key.size != size_of::<i64>() || self.is_for_keys(id, topic);
-            let framed =
-                by_header(&message.headers, KEY_HEADER, key).or_else(|| by_prefix(key, is_id));
+            let framed = by_header(&message.headers, KEY_HEADER, key)
+                .or_else(|| self.by_prefix(key, topic, "-value"));
             key.decoded =
                 framed.map(|it| self.decode_payload(&self.keys, format!("{topic}-key"), key, &it));
         }
         if let Some(value) = &mut message.value {
             let framed = by_header(&message.headers, VALUE_HEADER, value)
-                .or_else(|| by_prefix(value, |_| true));
+                .or_else(|| self.by_prefix(value, topic, "-key"));
             value.decoded = framed
                 .map(|it| self.decode_payload(&self.values, format!("{topic}-value"), value, &it));
         }
     }
 
-    /// Whether the schema's subject is that of the topic's keys, or is named after no other topic.
-    fn is_for_keys(&self, id: SchemaId, topic: &str) -> bool {
-        let fetch = || self.source.subjects(id).map(Arc::from);
-        let subjects = lock(&self.subjects).get(&(SchemaName::Id(id), String::new()), now(), fetch);
-        let fits = |it: &str| !it.ends_with("-value") && [topic, it].contains(&topic_of(it));
-        subjects.is_ok_and(|subjects| subjects.iter().any(|it| fits(it)))
+    /// The id at the start of a payload. `other_side` is the ending of the subjects that cannot be
+    /// meant.
+    fn by_prefix(&self, payload: &Payload, topic: &str, other_side: &str) -> Option<FramedMessage> {
+        let (id, data) = framing::split_id(&payload.bytes)?;
+        // Each `long` from 0 to 2^56 begins like a payload with an id. So such a payload needs a
+        // schema that was registered for its own topic.
+        if payload.size == size_of::<i64>() {
+            let fetch = || self.source.subjects(id).map(Arc::from);
+            let name = (SchemaName::Id(id), String::new());
+            let subjects = lock(&self.subjects).get(&name, now(), fetch).ok()?;
+            subjects.iter().find(|it| topic_of(it) == topic && !it.ends_with(other_side))?;
+        }
+        Some(FramedMessage { name: SchemaName::Id(id), data: data.to_vec() })
     }
 
     fn decode_payload(
@@ -124,11 +129,6 @@ fn by_header(headers: &[Header], header_name: &str, payload: &Payload) -> Option
     let value = header.value.as_ref().filter(|it| !it.is_cut())?;
     let (name, message_path) = framing::split_header(&value.bytes)?;
     Some(FramedMessage { name, data: [message_path, &payload.bytes].concat() })
-}
-
-fn by_prefix(payload: &Payload, is_id: impl FnOnce(SchemaId) -> bool) -> Option<FramedMessage> {
-    let (id, data) = framing::split_id(&payload.bytes)?;
-    is_id(id).then(|| FramedMessage { name: SchemaName::Id(id), data: data.to_vec() })
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

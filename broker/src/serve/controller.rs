@@ -454,7 +454,7 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> anyho
     );
     if !is_confirmed {
         return Ok(format!(
-            "{end}\nNothing was changed. With --yes, this node becomes the only voter. Changes of \
+            "{end}\nWith --yes, this node becomes the only voter. Changes of \
              the metadata that it has missed are then lost. The brokers no longer serve the topics \
              and moved replicas of those changes, and rename their directories to `…-stray`. The \
              other voters must never start again on their old data directories.\n"

@@ -181,6 +181,7 @@ pub(super) fn applicant(
         node_id: config.node_id,
         directories: additional.ids(config, first),
         unavailable: (!additional.listed.is_empty()).then(|| unavailable.collect()),
+        lost: config.lost_dirs.clone(),
         listener: config.cluster.listener.clone(),
         protocol: listener.map(|it| it.protocol).unwrap_or_default(),
         loopback_address: config.cluster.misplaced_loopback.clone(),

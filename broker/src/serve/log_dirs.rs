@@ -221,11 +221,14 @@ impl AdditionalLogDirs {
                     && !is_moved
                     && !is_retired(old) =>
             {
+                let mut remedy = String::from("Mount that disk");
+                if Path::new(path) != config.data_dir {
+                    let how = how_to_move(config, path.as_ref());
+                    remedy += &format!(", or name its directory in metadata.log.dir. {how}");
+                }
                 format!(
-                    "this node's metadata was in {path}. Mount that disk, or name its directory in \
-                 metadata.log.dir. {}. If it is lost for good, and the cluster has other \
-                 controllers, start with --lost-dirs {id}",
-                    how_to_move(config, path.as_ref())
+                    "this node's metadata was in {path}. {remedy}. If it is lost for good, and the \
+                     cluster has other controllers, start with --lost-dirs {id}"
                 )
             }
             _ if config.log_dirs.contains(&config.data_dir) || !config.is_broker => return Ok(()),

@@ -7,6 +7,8 @@
 //!
 //! Invariants:
 //! - A replica that is in no directory is created empty only if it cannot be in an absent one.
+//!   The broker knows that from its list of directories, and the metadata knows it even if all of
+//!   them are empty.
 //! - The journals are removed only when it is settled which log of a replica counts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -19,6 +21,7 @@ use ringlog_dirs::deleted_dirs::DeletedDirs;
 use ringlog_dirs::log_dirs::{FileGrowth, LogDir, LogDirs};
 use ringlog_dirs::space::DiskSpace;
 use ringlog_ids::{DirIndex, ShardId};
+use ringlog_metadata::cluster::admission;
 use ringlog_metadata::placement::ShardPlacement;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{MetadataImage, TopicPartition, ids};
@@ -119,7 +122,7 @@ pub(super) fn open(
     let mut dirs = LogDirs::new(open, absent, assignments);
     let gaps = DiskGaps {
         has_absent: !dirs.absent.is_empty() || !missing.is_empty(),
-        has_given_up: gives_up_directories(config, &listed, &dirs),
+        has_given_up: gives_up_directories(config, &listed, &dirs, image),
     };
 
     // 1. Find the one log of each replica, and give it the records in the journals.
@@ -131,8 +134,18 @@ pub(super) fn open(
     restore_placement(&dirs, placement, image);
     let shard_of = |topic_partition| place(placement, image, topic_partition);
     // A replica is `unproven` if it has only the copy of a move, which may be incomplete.
-    let may_create = |live: &LivePartition| !gaps.has_absent && !moves.unproven.contains(&live.dir);
+    let present =
+        Vec::from_iter(dirs.open.iter().map(|dir| dir.id).chain(config.lost_dirs.clone()));
+    let awaited_by = |TopicPartition { topic, index }| {
+        admission::awaited_directory(image.partition(topic, index)?, config.node_id, &present)
+    };
+    let may_create = |live: &LivePartition| {
+        !gaps.has_absent
+            && !moves.unproven.contains(&live.dir)
+            && awaited_by(partition_of(live)).is_none()
+    };
     let unassigned = assign_dirs(config, &dirs, &mut recovered, image, shard_of, may_create);
+    report_awaited(unassigned.iter().filter_map(|log| awaited_by(log.topic_partition)).collect());
     save_list(&mut dirs, first_listed, &metadata, missing, unassigned.is_empty())?;
 
     // 3. Open the logs. A new log must not meet the checkpoints of a lost one with its name.
@@ -257,11 +270,33 @@ pub(super) fn taken_producer_ids(logs: &[Vec<OpenedLog>], image: &MetadataImage)
     taken
 }
 
-/// Whether `--lost-dirs` names a directory that the last start had, and that is gone.
-fn gives_up_directories(config: &Config, listed: &[ListedDirectory], dirs: &LogDirs) -> bool {
+/// Tells the operator how to give up the directories that have the only copies of replicas.
+fn report_awaited(ids: BTreeSet<Uuid>) {
+    if !ids.is_empty() {
+        let ids = Vec::from_iter(ids.iter().map(Uuid::to_string)).join(",");
+        tracing::error!(
+            "replicas stay offline, because their only copy is on a disk that this broker lacks. \
+             Mount that disk, and restart the broker. If it is lost for good, start once with \
+             --lost-dirs={ids} and those partitions begin empty"
+        );
+    }
+}
+
+/// Whether `--lost-dirs` names a directory that the broker has had, and that is gone.
+fn gives_up_directories(
+    config: &Config,
+    listed: &[ListedDirectory],
+    dirs: &LogDirs,
+    image: &MetadataImage,
+) -> bool {
     let mut has_given_up = false;
     for id in &config.lost_dirs {
-        let was_there = listed.iter().any(|dir| dir.id == *id);
+        let mut partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
+        let was_there = listed.iter().any(|dir| dir.id == *id)
+            || partitions.any(|partition| {
+                let mut replicas = partition.replicas.iter().zip(&partition.directories);
+                replicas.any(|replica| replica == (&config.node_id, id))
+            });
         if was_there && dirs.open.iter().all(|dir| dir.id != *id) {
             has_given_up = true;
         } else {

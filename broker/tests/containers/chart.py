@@ -143,8 +143,9 @@ def check_values(release):
     done = attempt("helm", "template", "a" * 40, CHART, "--set", "controllers.separate=true")
     require("Shorten the release's name" in done.stderr, f"a long name is accepted: {done.stderr}")
     run("helm", "install", "defaults", CHART, "--dry-run=server")
-    require("serverName: " in run("helm", "template", CHART, "--set",
-                                  "metrics.podMonitor.enabled=true,tls.secretName=s"), "there is no PodMonitor")
+    monitored = run("helm", "template", CHART, "--set",
+                    "metrics.podMonitor.enabled=true,metrics.podMonitor.loginSecret=l,tls.secretName=s")
+    require("serverName: " in monitored and "basicAuth:" in monitored, "the PodMonitor lacks TLS or its login")
     passed("the chart passes helm lint, and refuses wrong values")
 
 

@@ -45,7 +45,8 @@ pub struct Node {
 impl Node {
     pub fn start(has_rights: bool) -> Node {
         let controller = free_ports(1);
-        let mut flags = format!("--shards 1 --memory 64M --set {}", SETTINGS.join(" --set "));
+        let mut flags =
+            format!("--shards 1 --memory 64M --metrics open --set {}", SETTINGS.join(" --set "));
         if has_rights {
             flags += " --set super.users=User:ANONYMOUS";
             flags += &format!(" --node-id 1 --voters 1@{controller}");

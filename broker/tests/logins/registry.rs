@@ -81,7 +81,7 @@ fn start_with_acls(settings: &str, acls: &[&str]) -> (Dir, Node) {
     let file = files.write("root.properties", root);
     for (topic, rest) in acls.iter().filter_map(|it| it.split_once(' ')) {
         let words = format!("acl add --topic {topic} --allow-principal {rest} --command-config");
-        Cli(node.address.to_string()).out(&format!("{words} {}", file.display()));
+        Cli(node.address.to_string()).attempt(&format!("{words} {}", file.display())).unwrap();
     }
     (dir, node)
 }
@@ -273,7 +273,7 @@ fn a_stranger_at_the_same_address_delays_nobody_and_displaces_nobody() {
     wait_until("the first failure", || failures() == 1);
     strangers.extend((0..60).map(|_| begin("first:outdated")));
     wait_until("a warning", || {
-        http::get(node.server.http(), "/health").unwrap().1.contains("Many logins at the HTTP port")
+        http::get(node.server.http(), "/health").unwrap().1.contains("failing_logins")
     });
     assert_eq!(begin("first:first-secret").receive(), json!([]));
 

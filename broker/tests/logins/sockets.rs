@@ -185,7 +185,7 @@ fn signing_keys_are_fetched_again_and_health_says_when_that_fails() {
         let token = provider.token(now_ms() / 1000 + 3600);
         authenticate(&mut client, &bearer(&token)).session_lifetime_ms > 0
     };
-    let complains = || node.get("/health").contains("keys for OAUTHBEARER cannot be fetched");
+    let complains = || node.get("/health").contains("missing_signing_keys");
     let old = Provider::new();
     let new = Provider::new();
     assert!(complains() && !is_accepted(&old));

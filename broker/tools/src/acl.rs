@@ -15,6 +15,8 @@ use ringlog_wire::api::describe_acls::{self, DescribeAclsRequest, DescribeAclsRe
 use serde::{Deserialize, Serialize};
 
 use crate::connect::ConnectArgs;
+use crate::names::check_spaces;
+use crate::output::{json_line, warn};
 use crate::table;
 
 const HEAD: [&str; 7] =
@@ -26,6 +28,9 @@ pub struct AclArgs {
     /// How to reach the cluster.
     #[command(flatten)]
     pub connect: ConnectArgs,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
     /// What to do
     #[command(subcommand)]
     pub command: AclCommand,
@@ -46,7 +51,7 @@ pub enum AclCommand {
         resources: AclResources,
     },
     /// Delete the ACLs that `add` creates with the same flags. A flag that is left out matches
-    /// everything
+    /// everything, except that names are literal. The exit code is 6 if nothing matches
     Delete(AclSelection),
 }
 
@@ -108,9 +113,9 @@ pub struct AclSelection {
     pub(crate) consumer: bool,
     #[command(flatten)]
     pub(crate) resources: AclResources,
-    /// How the names of the resources are meant
-    #[arg(long, value_name = "TYPE", default_value = "literal")]
-    pub(crate) resource_pattern_type: PatternType,
+    /// How the names of the resources are meant [default: literal]
+    #[arg(long, value_name = "TYPE")]
+    pub(crate) resource_pattern_type: Option<PatternType>,
 }
 
 pub(crate) fn principal(text: &str) -> Result<String, Error> {
@@ -183,10 +188,51 @@ fn or_any<T>(values: Vec<T>) -> Vec<Option<T>> {
     if values.is_empty() { vec![None] } else { values.into_iter().map(Some).collect() }
 }
 
+fn check_operation(kind: ResourceKind, operation: AclOperation) -> Result<(), Error> {
+    if operation == AclOperation::All || kind.operations().contains(&operation) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the operation {operation:?} does not apply to a resource of type {kind:?}"
+    )))
+}
+
+/// Refuses to add an ACL that can never match. Brokers would store it, and a denial among such ACLs
+/// protects nothing.
+pub(crate) fn check_can_match(acl: &DeleteAclsFilter) -> Result<(), Error> {
+    if let Some((kind, name)) = acl.principal_filter.as_ref().and_then(|it| it.split_once(':')) {
+        if kind != "User" && kind.trim().eq_ignore_ascii_case("User") {
+            return Err(Error::invalid(format!(
+                "the type {kind:?} would never match. Write User:{name}"
+            )));
+        }
+        check_spaces(name)?;
+    }
+    let kind = ResourceKind::from_code(acl.resource_type_filter);
+    let (Some(kind), Some(name)) = (kind, &acl.resource_name_filter) else { return Ok(()) };
+    check_spaces(name)?;
+    if let Some(operation) = AclOperation::from_code(acl.operation) {
+        check_operation(kind, operation)?;
+    }
+    let is_prefixed = acl.pattern_type_filter == PREFIXED;
+    let is_in_topic_names =
+        |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
+    let why = match name.as_str() {
+        WILDCARD if is_prefixed => "* stands for all names only as a literal name",
+        WILDCARD => return Ok(()),
+        _ if kind == ResourceKind::Topic && !name.chars().all(is_in_topic_names) => {
+            "a topic's name has only letters, digits, '.', '_' and '-'. For all names that begin \
+             alike, use the pattern prefixed"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::invalid(format!("{name:?} would never match: {why}")))
+}
+
 impl AclSelection {
     /// The numbers of the operations that the flags select on a resource.
     fn operations(&self, kind: Option<ResourceKind>) -> Result<Vec<i8>, Error> {
-        use AclOperation::{All, Create, Describe, Read, Write};
+        use AclOperation::{Create, Describe, Read, Write};
         let (of_producer, of_consumer): (&[_], &[_]) = match kind {
             Some(ResourceKind::Topic) => (&[Write, Describe, Create], &[Read, Describe]),
             Some(ResourceKind::Group) => (&[], &[Read]),
@@ -197,12 +243,7 @@ impl AclSelection {
         all.extend(of_producer.iter().filter(|_| self.producer));
         all.extend(of_consumer.iter().filter(|_| self.consumer));
         if let Some(kind) = kind {
-            if let Some(odd) = all.iter().find(|it| **it != All && !kind.operations().contains(it))
-            {
-                return Err(Error::invalid(format!(
-                    "the operation {odd:?} does not apply to a resource of type {kind:?}"
-                )));
-            }
+            all.iter().try_for_each(|operation| check_operation(kind, *operation))?;
             if all.is_empty() && (self.producer || self.consumer) {
                 return Err(Error::invalid(format!(
                     "use --operation for a resource of type {kind:?}"
@@ -223,9 +264,11 @@ impl AclSelection {
             let kind = resource.map(|it| it.kind);
             let pattern_type_filter = match (kind, self.resource_pattern_type) {
                 // The default does not narrow a filter that names no resource.
-                (None, PatternType::Literal) => ANY,
-                (Some(ResourceKind::Cluster), _) | (_, PatternType::Literal) => LITERAL,
-                (_, PatternType::Prefixed) => PREFIXED,
+                (None, None) => ANY,
+                (Some(ResourceKind::Cluster), _) | (_, Some(PatternType::Literal) | None) => {
+                    LITERAL
+                }
+                (_, Some(PatternType::Prefixed)) => PREFIXED,
             };
             for operation in or_any(self.operations(kind)?) {
                 for principal in &principals {
@@ -253,13 +296,25 @@ pub fn run(args: &AclArgs, out: &mut String) -> Result<(), Error> {
     let client = &mut BrokerClient::connect(&args.connect.bootstrap()?)?;
     let mut rows = BTreeSet::new();
     let done = match &args.command {
-        AclCommand::Add(selection) => add(client, selection.filters()?, &mut rows),
+        AclCommand::Add(selection) => {
+            let acls = selection.filters()?;
+            acls.iter().try_for_each(check_can_match)?;
+            if acls.iter().any(|acl| acl.host_filter.as_ref().is_some_and(|it| it != WILDCARD)) {
+                warn("with logins and --console auto, an ACL with a host closes the console");
+            }
+            add(client, acls, &mut rows)
+        }
         AclCommand::List { principal, resources } => list(client, principal, resources, &mut rows),
         AclCommand::Delete(selection) => delete(client, selection.filters()?, &mut rows),
     };
-    if done.is_ok() || !rows.is_empty() {
-        out.push_str(&table(rows));
+    if done.is_err() && rows.is_empty() {
+        return done;
     }
+    *out += &match (args.json, &args.command) {
+        (false, _) => table(rows),
+        (true, AclCommand::List { .. }) => json_line(&rows),
+        (true, AclCommand::Add(_) | AclCommand::Delete(_)) => rows.iter().map(json_line).collect(),
+    };
     done
 }
 
@@ -295,6 +350,14 @@ impl Acl {
     pub fn all(client: &mut BrokerClient) -> Result<Vec<Acl>, Error> {
         let mut rows = Rows::new();
         list(client, &None, &AclResources::default(), &mut rows).map(|()| Vec::from_iter(rows))
+    }
+
+    /// Refuses an ACL that can never match.
+    ///
+    /// # Errors
+    /// Why it cannot.
+    pub fn check(&self) -> Result<(), Error> {
+        check_can_match(&self.filter()?)
     }
 
     /// Adds this ACL.
@@ -447,7 +510,14 @@ fn delete(
     }
     let of_filters = response.filter_results.iter().map(|it| (it.error_code, &it.error_message));
     let mut errors = of_filters.chain(matching.map(|it| (it.error_code, &it.error_message)));
-    errors.try_for_each(|(code, message)| check(code, message.as_deref()))
+    errors.try_for_each(|(code, message)| check(code, message.as_deref()))?;
+    if rows.is_empty() {
+        return Err(Error::not_found(
+            "no ACL matches, so none was deleted. `ringlog acl list` shows the ACLs, and a prefix \
+             needs --resource-pattern-type prefixed",
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ struct MessagePrinter<'a> {
     is_terminal: bool,
     decoder: Option<MessageDecoder<'static>>,
     has_warned_of_schema: bool,
-    /// How many messages of aborted transactions went into a pipe or a file without a mark.
+    /// How many messages that are not committed went into a pipe or a file without a mark.
     unmarked: u64,
     /// How many more messages may be printed.
     left: u64,
@@ -130,7 +130,7 @@ impl MessagePrinter<'_> {
             self.args.print.iter().any(|field| matches!(field, OutputField::Transaction));
         match message.transaction.filter(|_| !has_field) {
             Some(outcome) if self.is_terminal => write!(self.out, "[{}] ", outcome.name())?,
-            outcome => self.unmarked += u64::from(outcome == Some(UncommittedReason::Aborted)),
+            outcome => self.unmarked += u64::from(outcome.is_some()),
         }
         for (place, field) in self.args.print.iter().enumerate() {
             if place > 0 {
@@ -171,10 +171,7 @@ impl MessagePrinter<'_> {
     fn write_payload(&mut self, payload: &Option<Payload>) -> io::Result<()> {
         let Some(payload) = payload else { return write!(self.out, "{NULL}") };
         // Other binary data can begin like a schema id, and must pass unchanged.
-        let is_exact = match &payload.decoded {
-            Some(decoded) => decoded.is_err() && self.args.registry.url().is_none(),
-            None => true,
-        };
+        let is_exact = !matches!(payload.decoded, Some(Ok(_)));
         if is_exact && !self.is_terminal {
             if let Some(Err(why)) = &payload.decoded {
                 self.warn_of_schema(why);
@@ -232,7 +229,7 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
     printer.flush();
     if printer.unmarked > 0 {
         let messages = counted(printer.unmarked as i64, "message", "messages");
-        warn(&format!("{messages} came from aborted transactions. See --read-committed"));
+        warn(&format!("{messages} came from aborted or open transactions. See --read-committed"));
     }
     match printer.failure {
         Some(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -240,6 +237,10 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
         None if done.is_ok() && printer.gaps > 0 => {
             Err("some messages could not be read. `ringlog log verify` checks a broker's files"
                 .into())
+        }
+        // Who names a registry expects JSON, and must learn that some of the output is not.
+        None if done.is_ok() && printer.has_warned_of_schema && args.registry.url().is_some() => {
+            Err("some data was printed without being decoded".into())
         }
         None => done,
     }

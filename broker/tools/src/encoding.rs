@@ -1,10 +1,10 @@
-//! How `ringlog produce` turns JSON into keys and values with a schema.
+//! How `ringlog produce` and the console turn JSON into keys and values with a schema.
 
 use clap::Args;
 use ringlog_client::{BootstrapServers, Error, NewMessage, Result};
 use ringlog_schemas::{MessageEncoder, SchemaWorkers};
 
-use crate::registry::{RegistryArgs, RegistryReader, RegistrySchemas};
+use crate::registry::{RegistryArgs, RegistryReader, RegistrySchemas, if_found};
 
 /// The options that choose the schemas.
 #[derive(Args, Clone, Debug)]
@@ -32,6 +32,7 @@ pub struct EncodingArgs {
 }
 
 /// The encoders that the user has asked for.
+#[derive(Default)]
 pub struct MessageEncoders {
     key: Option<MessageEncoder>,
     value: Option<MessageEncoder>,
@@ -56,6 +57,32 @@ impl MessageEncoders {
             key: encoder(&args.key_subject, args.key_version, &args.key_message)?,
             value: encoder(&args.value_subject, args.value_version, &args.value_message)?,
         })
+    }
+
+    /// The encoders for the latest schemas of a topic's own subjects, as far as it has those.
+    ///
+    /// # Errors
+    /// The registry does not say whether it has them, or no encoder can be made from one.
+    pub fn of_topic(
+        workers: &SchemaWorkers,
+        registry: impl RegistryReader,
+        topic: &str,
+    ) -> Result<MessageEncoders> {
+        let schemas = RegistrySchemas(registry);
+        let encoder = |part: &str| {
+            let subject = format!("{topic}-{part}");
+            let Some(latest) = if_found(schemas.0.version(&subject, None))? else {
+                return Ok(None);
+            };
+            let encoder = MessageEncoder::new(workers.clone(), &schemas, &latest, None);
+            encoder.map(Some).map_err(|why| failure(why).about(&subject))
+        };
+        Ok(MessageEncoders { key: encoder("key")?, value: encoder("value")? })
+    }
+
+    /// Whether the values are JSON that is encoded.
+    pub fn encodes_values(&self) -> bool {
+        self.value.is_some()
     }
 
     /// Encodes the key and the value of a message. A null stays null.

@@ -12,7 +12,9 @@ use serde_json::json;
 
 use crate::connect::ConnectArgs;
 use crate::names::{GroupName, GroupNames};
-use crate::output::{each, is_confirmed, json_line, numbers, or_dash, printable, say, warn};
+use crate::output::{
+    confirm, each, json_line, not_confirmed, numbers, or_dash, printable, say, warn,
+};
 use crate::{table, time};
 
 /// Which cluster, and what to do.
@@ -230,7 +232,13 @@ fn reset(admin: &mut Admin, args: &ResetArgs, is_json: bool, out: &mut String) -
     if !is_json {
         say(preview(&plan).trim_end());
     }
-    let is_agreed = args.yes || (!is_json && is_confirmed("Commit these offsets?", false));
+    // A question would spoil the JSON.
+    let agreement = if is_json && !args.yes {
+        Err(not_confirmed())
+    } else {
+        confirm("Commit these offsets?", args.yes)
+    };
+    let is_agreed = agreement.is_ok();
     if is_agreed {
         admin.apply_reset(&plan)?;
     }
@@ -245,7 +253,7 @@ fn reset(admin: &mut Admin, args: &ResetArgs, is_json: bool, out: &mut String) -
             printable(&plan.group)
         );
     }
-    Ok(())
+    agreement
 }
 
 fn preview(plan: &ResetPlan) -> String {

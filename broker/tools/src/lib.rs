@@ -15,7 +15,7 @@ pub mod acl;
 pub mod cluster;
 pub mod connect;
 pub mod consume;
-mod encoding;
+pub mod encoding;
 pub mod group;
 pub mod kafka_script;
 mod line;

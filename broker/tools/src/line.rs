@@ -6,8 +6,10 @@ use base64::engine::general_purpose::STANDARD;
 use ringlog_client::{
     Error, Message, NewMessage, Payload, Result, UncommittedReason, UndecodablePayload,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
+
+use crate::produce::InputLine;
 
 /// A message. Bytes that are not UTF-8 are in the field whose name ends with `_base64`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -19,7 +21,9 @@ pub struct MessageLine {
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
-    value: Option<String>,
+    /// The outer `None` is a line without this field, which must not become a tombstone.
+    #[serde(deserialize_with = "present")]
+    value: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     headers: Vec<LineHeader>,
@@ -45,6 +49,12 @@ struct LineHeader {
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+}
+
+fn present<'de, D: Deserializer<'de>>(
+    field: D,
+) -> std::result::Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(field).map(Some)
 }
 
 /// The bytes as text, or else as Base64.
@@ -90,7 +100,7 @@ impl MessageLine {
             timestamp: Some(message.timestamp),
             key,
             key_base64,
-            value,
+            value: Some(value),
             value_base64,
             headers: headers.collect(),
             is_cut: message.headers_omitted > 0 || all.flatten().any(Payload::is_cut),
@@ -100,26 +110,43 @@ impl MessageLine {
     /// Reads a line as a message to write. The offset has no effect.
     ///
     /// # Errors
-    /// The line is not such an object, or it holds only a part of a message.
-    pub fn parse(text: &[u8]) -> Result<NewMessage> {
+    /// The line is not such an object, holds only a part of a message, or comes from a transaction
+    /// that may still be aborted.
+    pub(crate) fn parse(text: &[u8]) -> Result<InputLine> {
         // serde would also take an array for the fields in their order, and `[]` for a tombstone.
         if text.trim_ascii_start().starts_with(b"[") {
             return Err(Error::invalid("expected a message as a JSON object, but found an array"));
         }
         let line: MessageLine = serde_json::from_slice(text)
             .map_err(|why| Error::invalid(format!("expected a message as a JSON object: {why}")))?;
+        match line.transaction {
+            Some(UncommittedReason::Aborted) => return Ok(InputLine::Aborted),
+            Some(UncommittedReason::Undecided) => {
+                return Err(Error::invalid(
+                    "the message's transaction may still be aborted, so it is not written. Read \
+                     with `ringlog consume --read-committed`",
+                ));
+            }
+            None => {}
+        }
+        if line.value.is_none() && line.value_base64.is_none() {
+            return Err(Error::invalid(
+                "the message has neither \"value\" nor \"value_base64\". For a tombstone, write \
+                 \"value\": null",
+            ));
+        }
         if line.is_cut {
             return Err(Error::invalid(
                 "the message was cut when it was read, so it is not written",
             ));
         }
         let header = |it: LineHeader| Ok((it.name, decode(it.value, it.value_base64)?));
-        Ok(NewMessage {
+        Ok(InputLine::Message(NewMessage {
             partition: line.partition,
             key: decode(line.key, line.key_base64)?,
-            value: decode(line.value, line.value_base64)?,
+            value: decode(line.value.flatten(), line.value_base64)?,
             headers: line.headers.into_iter().map(header).collect::<Result<_>>()?,
             timestamp: line.timestamp,
-        })
+        }))
     }
 }

@@ -2,6 +2,15 @@
 //! `--group` as in Kafka's tools.
 
 use clap::Args;
+use ringlog_client::{Error, Result};
+
+/// Refuses a name that begins or ends with a space, which nobody can see in a list.
+pub(crate) fn check_spaces(name: &str) -> Result<()> {
+    if name.trim() == name {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("{name:?} begins or ends with a space. Remove it")))
+}
 
 /// The name of one topic.
 #[derive(Args, Clone, Debug)]

@@ -3,11 +3,15 @@
 //! Invariant: a name or a message that a client has chosen never reaches a terminal with its
 //! control characters.
 
-use std::io::{IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use ringlog_client::{Error, ErrorKind, Result};
 use serde::Serialize;
+
+/// The first failure of a write to standard output.
+static OUTPUT_FAILURE: OnceLock<io::Error> = OnceLock::new();
 
 /// Prints an error, and returns the exit code of its kind. `docs/starting/commands.md` lists the
 /// codes.
@@ -23,6 +27,7 @@ pub fn report(error: &Error) -> ExitCode {
         ErrorKind::NotFound => 6,
         ErrorKind::Refused => 7,
         ErrorKind::Unavailable => 8,
+        ErrorKind::NotConfirmed => 9,
     })
 }
 
@@ -31,24 +36,48 @@ pub fn warn(text: &str) {
     let _ = writeln!(std::io::stderr(), "ringlog: {}", printable(text));
 }
 
-/// Prints a part of a command's result. A closed pipe is ignored, so that the command finishes.
+/// Prints a line of a command's result. After a failure the command goes on, because it may be in
+/// the middle of a change. [`finish`] reports the failure.
 pub fn say(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{text}");
+    note_failure(writeln!(io::stdout(), "{text}"));
+}
+
+/// A reader that has seen enough (`| head`) is no failure.
+fn note_failure(written: io::Result<()>) {
+    if let Err(error) = written
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        OUTPUT_FAILURE.get_or_init(|| error);
+    }
+}
+
+/// Prints the `rest` of a command's result. The exit code says whether all of it was written.
+pub fn finish(rest: &str) -> ExitCode {
+    let mut out = io::stdout().lock();
+    note_failure(out.write_all(rest.as_bytes()).and_then(|()| out.flush()));
+    match OUTPUT_FAILURE.get() {
+        Some(error) => report(&format!("standard output: {error}").into()),
+        None => ExitCode::SUCCESS,
+    }
 }
 
 /// Asks the user, unless `--yes` was given. Without a terminal, the answer is no.
-pub fn is_confirmed(question: &str, is_yes: bool) -> bool {
-    let input = std::io::stdin();
+///
+/// # Errors
+/// The answer is no.
+pub fn confirm(question: &str, is_yes: bool) -> Result<()> {
+    let input = io::stdin();
     let mut response = String::new();
     if !is_yes && input.is_terminal() {
         eprint!("{question} [y/N] ");
         let _ = input.read_line(&mut response);
     }
-    let is_confirmed = is_yes || response.trim().eq_ignore_ascii_case("y");
-    if !is_confirmed {
-        say("Nothing was changed. With --yes, the command does not ask.");
-    }
-    is_confirmed
+    if is_yes || response.trim().eq_ignore_ascii_case("y") { Ok(()) } else { Err(not_confirmed()) }
+}
+
+/// The error of a command that has shown its plan, and was not told to carry it out.
+pub fn not_confirmed() -> Error {
+    Error::new(ErrorKind::NotConfirmed, "Nothing was changed. To make this change, add --yes.")
 }
 
 /// Whether this is a control character, or one that changes the direction of the text.

@@ -5,9 +5,10 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use anyhow::Context;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
-use ringlog_client::{Admin, Error, NewMessage, Producer, RecordMetadata, Result};
+use ringlog_client::{Admin, Error, NewMessage, Producer, RecordMetadata, Result, counted};
 use ringlog_wire::batch::Compression;
 use ringlog_wire::frame::FRAME_BYTES_MAX;
+use ringlog_wire::text;
 
 use crate::connect::ConnectArgs;
 use crate::encoding::{EncodingArgs, MessageEncoders};
@@ -60,9 +61,9 @@ pub struct ProduceArgs {
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 enum InputFormat {
-    /// Each line is the value of a message
+    /// Each line of text is the value of a message
     Lines,
-    /// All input is the value of one message
+    /// All input is the value of one message, byte for byte
     Whole,
     /// Each line is a message in the form that `ringlog consume --json` prints
     Json,
@@ -94,6 +95,17 @@ fn header(text: &str) -> anyhow::Result<(String, String)> {
     Ok((name.into(), value.into()))
 }
 
+/// What the next line of the input stands for.
+pub(crate) enum InputLine {
+    Message(NewMessage),
+    /// The line is empty, in a format in which that is no message.
+    Blank,
+    /// The line is a copy of a message whose transaction was aborted.
+    Aborted,
+    /// The input has ended.
+    End,
+}
+
 /// Reads up to the end of a line, or of all input. Returns `None` if no line is left.
 pub(crate) fn read_line(input: &mut dyn BufRead, is_whole: bool) -> Result<Option<Vec<u8>>> {
     let mut input = input.take(LINE_BYTES_MAX);
@@ -104,45 +116,66 @@ pub(crate) fn read_line(input: &mut dyn BufRead, is_whole: bool) -> Result<Optio
     if input.limit() == 0 {
         return Err(Error::invalid("a message must be smaller than 100 MiB"));
     }
-    bytes.pop_if(|last| *last == b'\n' && !is_whole);
+    if !is_whole {
+        bytes.pop_if(|last| *last == b'\n');
+        bytes.pop_if(|last| *last == b'\r');
+    }
     Ok((count > 0 || is_whole).then_some(bytes))
 }
 
 /// The message of a line. With a `separator`, the text in front of the first one is the key.
-pub(crate) fn split_line(line: Vec<u8>, separator: Option<&str>) -> Result<NewMessage> {
+pub(crate) fn split_line(line: Vec<u8>, separator: Option<&str>) -> Result<InputLine> {
     let Some(separator) = separator else {
-        return Ok(NewMessage { value: Some(line), ..NewMessage::default() });
+        return Ok(InputLine::Message(NewMessage { value: Some(line), ..NewMessage::default() }));
     };
+    if line.is_empty() {
+        return Ok(InputLine::Blank);
+    }
     let at = line.windows(separator.len()).position(|it| it == separator.as_bytes());
     let at = at.ok_or_else(|| Error::invalid(format!("it has no {separator:?}")))?;
+    let key = Some(line[..at].to_vec());
     let value = Some(line[at + separator.len()..].to_vec());
-    Ok(NewMessage { key: Some(line[..at].to_vec()), value, ..NewMessage::default() })
+    Ok(InputLine::Message(NewMessage { key, value, ..NewMessage::default() }))
 }
 
 impl ProduceArgs {
-    /// Reads the next message, or `None` at the end of the input.
+    /// Standard input, as text unless it is one payload that must pass untouched.
+    fn input(&self, encoders: &MessageEncoders) -> Box<dyn Read> {
+        if self.input == InputFormat::Whole && !encoders.encodes_values() {
+            Box::new(io::stdin())
+        } else {
+            Box::new(text::reader(io::stdin()))
+        }
+    }
+
+    /// Reads the next line.
     fn read(
         &self,
         input: &mut dyn BufRead,
         encoders: &MessageEncoders,
         is_first: bool,
-    ) -> Result<Option<NewMessage>> {
+    ) -> Result<InputLine> {
         let is_whole = self.input == InputFormat::Whole;
         if is_whole && !is_first {
-            return Ok(None);
+            return Ok(InputLine::End);
         }
-        let Some(bytes) = read_line(input, is_whole)? else { return Ok(None) };
-        let mut message = match self.input {
+        let Some(bytes) = read_line(input, is_whole)? else { return Ok(InputLine::End) };
+        let is_json = self.input == InputFormat::Json || encoders.encodes_values();
+        if is_json && !is_whole && bytes.trim_ascii().is_empty() {
+            return Ok(InputLine::Blank);
+        }
+        let line = match self.input {
             InputFormat::Json => MessageLine::parse(&bytes)?,
             InputFormat::Lines | InputFormat::Whole => {
                 split_line(bytes, self.key_separator.as_deref())?
             }
         };
+        let InputLine::Message(mut message) = line else { return Ok(line) };
         message.partition = self.partition.or(message.partition);
         message.key = self.key.clone().map(String::into_bytes).or(message.key);
         let headers = self.header.iter().cloned();
         message.headers.extend(headers.map(|(name, value)| (name, Some(value.into_bytes()))));
-        encoders.encode(message).map(Some)
+        encoders.encode(message).map(InputLine::Message)
     }
 }
 
@@ -156,14 +189,23 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
     let encoders = MessageEncoders::new(&args.encoding, &brokers)?;
     let mut producer = Producer::open(admin, args.topic.get(), args.compression.into(), true)?;
     let mut is_first = true;
-    let read = |input: &mut dyn BufRead| args.read(input, &encoders, std::mem::take(&mut is_first));
+    let mut aborted = 0_u64;
+    let read = |input: &mut dyn BufRead| {
+        let line = args.read(input, &encoders, std::mem::take(&mut is_first))?;
+        aborted += u64::from(matches!(line, InputLine::Aborted));
+        Ok(line)
+    };
     let mut count = 0;
-    let done = write(admin, &mut producer, read, |written| {
+    let done = write(admin, &mut producer, args.input(&encoders), read, |written| {
         count += written.iter().flatten().count();
         if args.json && !written.is_empty() {
             say(written.iter().map(json_line).collect::<String>().trim_end());
         }
     });
+    if aborted > 0 {
+        let messages = counted(aborted as i64, "message", "messages");
+        warn(&format!("left out {messages} of aborted transactions"));
+    }
     if !args.json && (done.is_ok() || count > 0) {
         let plural = if count == 1 { "" } else { "s" };
         say(&format!("wrote {count} message{plural} to topic {}", args.topic.get()));
@@ -171,26 +213,32 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
     done
 }
 
-/// Writes the messages that `read` makes of standard input. `report` gets the place of each message
+/// Writes the messages that `read` makes of the `input`. `report` gets the place of each message
 /// that was sent, or `None` if it was not acknowledged.
 pub(crate) fn write(
     admin: &mut Admin,
     producer: &mut Producer,
-    mut read: impl FnMut(&mut dyn BufRead) -> Result<Option<NewMessage>>,
+    input: impl Read,
+    mut read: impl FnMut(&mut dyn BufRead) -> Result<InputLine>,
     mut report: impl FnMut(&[Option<RecordMetadata>]),
 ) -> Result<()> {
     if io::stdin().is_terminal() {
         warn("type the messages, and press Ctrl-D at the end");
     }
-    let mut input = BufReader::with_capacity(CHUNK_BYTES, io::stdin());
+    let mut input = BufReader::with_capacity(CHUNK_BYTES, input);
     let mut chunk = Vec::new();
     let mut chunk_bytes = 0;
     let mut number = 0_u64;
     loop {
         number += 1;
-        let next = read(&mut input).map(|message| {
-            chunk_bytes += message.as_ref().map_or(0, NewMessage::size);
-            message.map(|message| chunk.push(message)).is_some()
+        let next = read(&mut input).map(|line| match line {
+            InputLine::Message(message) => {
+                chunk_bytes += message.size();
+                chunk.push(message);
+                true
+            }
+            InputLine::Blank | InputLine::Aborted => true,
+            InputLine::End => false,
         });
         // Messages wait for each other only while the next line has arrived already.
         if next == Ok(true) && chunk_bytes < CHUNK_BYTES && input.buffer().contains(&b'\n') {

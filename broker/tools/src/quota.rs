@@ -1,5 +1,7 @@
 //! The commands of `ringlog quota`.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use ringlog_client::{BrokerClient, Error, check};
@@ -11,9 +13,12 @@ use ringlog_wire::api::describe_client_quotas::{
     self, ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, MATCH_DEFAULT,
     MATCH_EXACT,
 };
+use serde_json::{Value, json};
 
 use crate::connect::ConnectArgs;
-use crate::table;
+use crate::names::check_spaces;
+use crate::output::{json_line, printable};
+use crate::{table, user};
 
 /// How the output names the default of an entity type.
 const DEFAULT: &str = "(default)";
@@ -24,6 +29,9 @@ pub struct QuotaArgs {
     /// How to reach the cluster.
     #[command(flatten)]
     pub connect: ConnectArgs,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
     /// What to do
     #[command(subcommand)]
     pub command: QuotaCommand,
@@ -121,18 +129,72 @@ fn name_and_value(text: &str) -> anyhow::Result<(String, f64)> {
 /// One sentence that says what is wrong.
 pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), Error> {
     let client = &mut BrokerClient::connect(&args.connect.bootstrap()?)?;
-    match &args.command {
+    let (entity, ops) = match &args.command {
         QuotaCommand::Set { entity, quotas } => {
             let set = |(key, value): &(String, f64)| OpData {
                 key: key.clone(),
                 value: *value,
                 remove: false,
             };
-            alter(client, &entity.required()?, quotas.iter().map(set).collect(), out)
+            let entity = entity.required()?;
+            check_names(&entity)?;
+            (entity, quotas.iter().map(set).collect())
         }
-        QuotaCommand::List { entity } => list(client, &entity.entity(), out),
-        QuotaCommand::Delete { entity, quotas } => delete(client, &entity.required()?, quotas, out),
+        QuotaCommand::Delete { entity, quotas } => {
+            let entity = entity.required()?;
+            let ops = removals(client, &entity, quotas)?;
+            (entity, ops)
+        }
+        QuotaCommand::List { entity } if args.json => {
+            *out += &json_line(&list_as_json(client, &entity.entity())?);
+            return Ok(());
+        }
+        QuotaCommand::List { entity } => return list(client, &entity.entity(), out),
+    };
+    alter(client, &entity, ops.clone())?;
+    let whose = printable(&in_words(&entity));
+    for OpData { key, value, remove } in ops {
+        *out += &match (args.json, remove) {
+            (true, _) => json_line(&as_json(&entity, &key, (!remove).then_some(value))),
+            (false, true) => format!("removed {key} from {whose}\n"),
+            (false, false) => format!("set {key}={value} for {whose}\n"),
+        };
     }
+    Ok(())
+}
+
+/// Refuses the names for which a quota would apply to nobody whom its author has meant.
+///
+/// # Errors
+/// What to write instead.
+pub fn check_names(entity: &QuotaEntity) -> Result<(), Error> {
+    for (kind, name) in entity.parts() {
+        match name {
+            Some(name @ ("*" | "<default>" | DEFAULT)) => {
+                return Err(Error::invalid(format!(
+                    "{name} would be taken as a name. Set the quota for the default of {kind}"
+                )));
+            }
+            Some(name) if kind == USER => user::check_name(name)?,
+            Some(name) => check_spaces(name)?,
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+/// An entity is an object with a name for each of its types. Null stands for the type's default.
+fn as_json(entity: &QuotaEntity, name: &str, value: Option<f64>) -> Value {
+    json!({"entity": BTreeMap::from_iter(entity.parts()), "name": name, "value": value})
+}
+
+/// What [`describe`] finds, as an array.
+///
+/// # Errors
+/// As for [`describe`].
+pub fn list_as_json(client: &mut BrokerClient, filter: &QuotaEntity) -> Result<Value, Error> {
+    let found = describe(client, filter)?;
+    Ok(found.iter().map(|(entity, name, value)| as_json(entity, name, Some(*value))).collect())
 }
 
 fn list(client: &mut BrokerClient, filter: &QuotaEntity, out: &mut String) -> Result<(), Error> {
@@ -146,12 +208,12 @@ fn list(client: &mut BrokerClient, filter: &QuotaEntity, out: &mut String) -> Re
     Ok(())
 }
 
-fn delete(
+/// The operations that remove the quotas with these `names`, or all if there are no names.
+fn removals(
     client: &mut BrokerClient,
     entity: &QuotaEntity,
     names: &[String],
-    out: &mut String,
-) -> Result<(), Error> {
+) -> Result<Vec<OpData>, Error> {
     let own = describe(client, entity)?.into_iter().filter(|(found, ..)| found == entity);
     let mut present: Vec<String> = own.map(|(_, name, _)| name).collect();
     if let Some(name) = names.iter().find(|name| !present.contains(name)) {
@@ -161,8 +223,7 @@ fn delete(
         return Err(Error::not_found(format!("{} has no quotas", in_words(entity))));
     }
     present.retain(|name| names.is_empty() || names.contains(name));
-    let ops = present.into_iter().map(|key| OpData { key, value: 0.0, remove: true });
-    alter(client, entity, ops.collect(), out)
+    Ok(present.into_iter().map(|key| OpData { key, value: 0.0, remove: true }).collect())
 }
 
 /// The quotas of the entities that have all parts of `filter`, as (entity, name, value).
@@ -191,7 +252,7 @@ pub fn describe(
     Ok(found)
 }
 
-/// Sets and removes quotas of one entity, and adds a line about each to `out`.
+/// Sets and removes quotas of one entity.
 ///
 /// # Errors
 /// A quota does not suit the entity, or the caller lacks AlterConfigs on the cluster.
@@ -199,17 +260,7 @@ pub fn alter(
     client: &mut BrokerClient,
     entity: &QuotaEntity,
     ops: Vec<OpData>,
-    out: &mut String,
 ) -> Result<(), Error> {
-    let whose = in_words(entity);
-    let line = |op: &OpData| {
-        if op.remove {
-            format!("removed {} from {whose}\n", op.key)
-        } else {
-            format!("set {}={} for {whose}\n", op.key, op.value)
-        }
-    };
-    let done: String = ops.iter().map(line).collect();
     let parts = entity.parts().map(|(kind, name)| EntityData {
         entity_type: kind.into(),
         entity_name: name.map(String::from),
@@ -218,9 +269,7 @@ pub fn alter(
     let request = AlterClientQuotasRequest { entries, validate_only: false };
     let response: AlterClientQuotasResponse = client.call(&alter_client_quotas::API, &request)?;
     let result = response.entries.first().ok_or("the broker's response has no result")?;
-    check(result.error_code, &result.error_message)?;
-    out.push_str(&done);
-    Ok(())
+    check(result.error_code, &result.error_message)
 }
 
 /// Names an entity, for example as `user alice with client-id (default)`.

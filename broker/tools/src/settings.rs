@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use ringlog_client::{Admin, ConfigScope, Error, Result, Setting, SettingSource};
+use ringlog_metadata::{group_config, mistaken_names, no_effect, topic_config};
+use serde_json::json;
 
 use crate::connect::ConnectArgs;
-use crate::output::{json_line, printable};
+use crate::output::{json_line, printable, warn};
 use crate::table;
 
 /// The arguments of `ringlog settings`.
@@ -14,6 +16,9 @@ use crate::table;
 pub struct SettingsArgs {
     #[command(flatten)]
     connect: ConnectArgs,
+    /// Print JSON. A list then has the documentation of each setting
+    #[arg(long, global = true)]
+    json: bool,
     #[command(subcommand)]
     command: SettingsCommand,
 }
@@ -30,9 +35,6 @@ enum SettingsCommand {
         /// Also show the settings that have their defaults
         #[arg(long)]
         all: bool,
-        /// Print JSON, with the documentation of each setting
-        #[arg(long)]
-        json: bool,
     },
     /// Change settings. The change takes effect at once, and survives restarts
     Set {
@@ -92,17 +94,86 @@ pub struct LogLevelArgs {
     /// LOGGER=, that one follows the root again. Without any, the command shows the levels
     #[arg(value_name = "[LOGGER=]LEVEL")]
     levels: Vec<String>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
 }
 
 /// Reads arguments of the form `KEY=VALUE`.
 pub(crate) fn pairs(texts: &[String]) -> Result<BTreeMap<String, String>> {
-    let setting = |text: &String| match text.split_once('=') {
-        Some((key, value)) if !key.trim().is_empty() => {
-            Ok((key.trim().into(), value.trim().into()))
+    let mut pairs = BTreeMap::new();
+    for text in texts {
+        let pair = text.split_once('=').filter(|(key, _)| !key.trim().is_empty());
+        let (key, value) =
+            pair.ok_or_else(|| Error::invalid(format!("expected KEY=VALUE, found {text:?}")))?;
+        let (key, value) = (key.trim(), value.trim());
+        if pairs.insert(key.into(), value.into()).is_some_and(|earlier: String| earlier != value) {
+            return Err(Error::invalid(format!("{key} is given twice. Remove one of the values")));
         }
-        _ => Err(Error::invalid(format!("expected KEY=VALUE, found {text:?}"))),
+    }
+    Ok(pairs)
+}
+
+/// Checks a change without making it. Brokers store and delete names that they do not know, which
+/// would turn a typing error into a success.
+///
+/// # Errors
+/// A name is that of no setting, or the cluster would refuse the change.
+pub fn check_change(
+    admin: &mut Admin,
+    scope: &ConfigScope,
+    set: &BTreeMap<String, String>,
+    delete: &[String],
+) -> Result<()> {
+    let is_of_brokers = matches!(scope, ConfigScope::Broker(_) | ConfigScope::Cluster);
+    let is_unknown = |name: &&String| match scope {
+        ConfigScope::Broker(_) | ConfigScope::Cluster => no_effect::is_unknown_to_brokers(name),
+        ConfigScope::Topic(_) => topic_config::find(name).is_none(),
+        ConfigScope::Group(_) => group_config::find(name).is_none(),
+        ConfigScope::Loggers(_) => false,
     };
-    texts.iter().map(setting).collect()
+    // Changing log levels is no request to the controller, and the broker checks each name.
+    if matches!(scope, ConfigScope::Loggers(_)) {
+        return Ok(());
+    }
+    admin.validate_settings(scope, set, delete)?;
+    if let Some(name) = set.keys().filter(|_| is_of_brokers).find(is_unknown) {
+        let why = mistaken_names::explain(name);
+        return Err(Error::invalid(format!("{name}: {why}. For a plugin, use kafka-configs")));
+    }
+    for name in delete.iter().filter(is_unknown) {
+        if admin.settings(scope)?.iter().all(|setting| setting.name != *name) {
+            return Err(Error::invalid(format!("{scope} has no setting {name}. Correct the name")));
+        }
+    }
+    Ok(())
+}
+
+/// Says which of the settings that were just `set` do not change what a broker does.
+fn warn_of_idle_settings(admin: &mut Admin, scope: &ConfigScope, set: &BTreeMap<String, String>) {
+    for name in set.keys() {
+        let why = match scope {
+            ConfigScope::Broker(_) | ConfigScope::Cluster => no_effect::of_broker(name),
+            ConfigScope::Topic(_) => no_effect::of_topic(name),
+            ConfigScope::Group(_) => no_effect::of_group(name),
+            ConfigScope::Loggers(_) => None,
+        };
+        if why.is_some() {
+            warn(&format!("{name} is stored, but only Apache Kafka's brokers obey it"));
+        }
+    }
+    if *scope != ConfigScope::Cluster {
+        return;
+    }
+    // The change has been made, so a broker that cannot be asked does not fail the command.
+    for id in admin.running_brokers().unwrap_or_default() {
+        for own in admin.settings(&ConfigScope::Broker(id)).unwrap_or_default() {
+            if own.source == SettingSource::Broker && set.contains_key(&own.name) {
+                let remedy = format!("`ringlog settings delete --broker {id} {}`", own.name);
+                warn(&format!("broker {id} keeps its own value, until you run {remedy}"));
+            }
+        }
+    }
 }
 
 /// Runs `ringlog settings`, and writes its result to `out`.
@@ -112,20 +183,28 @@ pub(crate) fn pairs(texts: &[String]) -> Result<BTreeMap<String, String>> {
 pub fn run(args: &SettingsArgs, out: &mut String) -> Result<()> {
     let admin = &mut args.connect.admin()?;
     let (scope, set, delete) = match &args.command {
-        SettingsCommand::List { scope, filter, all, json } => {
+        SettingsCommand::List { scope, filter, all } => {
             let mut settings = admin.settings(&scope.get())?;
             settings.retain(|it| match filter {
                 Some(text) => it.name.contains(text),
                 None => *all || it.source != SettingSource::Default,
             });
-            *out += &if *json { json_line(&settings) } else { list(&settings) };
+            *out += &if args.json { json_line(&settings) } else { list(&settings) };
             return Ok(());
         }
         SettingsCommand::Set { scope, settings } => (scope.get(), pairs(settings)?, &[][..]),
         SettingsCommand::Delete { scope, names } => (scope.get(), BTreeMap::new(), &names[..]),
     };
+    check_change(admin, &scope, &set, delete)?;
     admin.change_settings(&scope, &set, delete)?;
-    *out += &(printable(&format!("updated the settings of {scope}")) + "\n");
+    warn_of_idle_settings(admin, &scope, &set);
+    *out += &if args.json {
+        // A value may be a password.
+        let names = Vec::from_iter(set.keys());
+        json_line(&json!({"scope": scope.to_string(), "set": names, "deleted": delete}))
+    } else {
+        printable(&format!("updated the settings of {scope}")) + "\n"
+    };
     Ok(())
 }
 
@@ -157,7 +236,7 @@ pub fn run_log_level(args: &LogLevelArgs, out: &mut String) -> Result<()> {
     let brokers =
         if args.broker.is_empty() { admin.running_brokers()? } else { args.broker.clone() };
     if args.levels.is_empty() {
-        return list_levels(admin, &brokers, out);
+        return list_levels(admin, &brokers, args.json, out);
     }
     let mut set = BTreeMap::new();
     let mut delete = Vec::new();
@@ -169,18 +248,28 @@ pub fn run_log_level(args: &LogLevelArgs, out: &mut String) -> Result<()> {
     }
     for id in brokers {
         admin.change_settings(&ConfigScope::Loggers(id), &set, &delete)?;
-        *out += &format!("changed the log levels of broker {id} until its next start\n");
+        *out += &if args.json {
+            json_line(&json!({"broker": id, "set": set, "deleted": delete}))
+        } else {
+            format!("changed the log levels of broker {id} until its next start\n")
+        };
     }
     Ok(())
 }
 
-fn list_levels(admin: &mut Admin, brokers: &[i32], out: &mut String) -> Result<()> {
-    let mut rows = Vec::new();
+fn list_levels(admin: &mut Admin, brokers: &[i32], is_json: bool, out: &mut String) -> Result<()> {
+    let (mut rows, mut objects) = (Vec::new(), Vec::new());
     for id in brokers {
-        let loggers = admin.settings(&ConfigScope::Loggers(*id))?.into_iter();
-        rows.extend(loggers.map(|it| vec![id.to_string(), it.name, it.value.unwrap_or_default()]));
+        for Setting { name, value, .. } in admin.settings(&ConfigScope::Loggers(*id))? {
+            objects.push(json!({"broker": id, "logger": name, "level": value}));
+            rows.push(vec![id.to_string(), name, value.unwrap_or_default()]);
+        }
     }
-    *out += &table::render(&["BROKER", "LOGGER", "LEVEL"], &rows);
+    *out += &if is_json {
+        json_line(&objects)
+    } else {
+        table::render(&["BROKER", "LOGGER", "LEVEL"], &rows)
+    };
     Ok(())
 }
 

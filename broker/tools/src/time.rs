@@ -42,6 +42,10 @@ pub(crate) fn parse_seconds(text: &str) -> anyhow::Result<u32> {
     seconds.or(text.parse().ok()).context("expected seconds, or a duration such as 90s, 15m or 2h")
 }
 
+/// As milliseconds, a smaller number lies before March 1973. It is far more likely a date such as
+/// 20261224, or a time in seconds.
+const MS_MIN: i64 = 100_000_000_000;
+
 /// Reads a date with an optional time and zone, a duration before now such as `15m`, or
 /// milliseconds since 1970. A date without a zone is in UTC.
 ///
@@ -49,10 +53,11 @@ pub(crate) fn parse_seconds(text: &str) -> anyhow::Result<u32> {
 /// The text has none of these forms.
 pub fn parse(text: &str) -> anyhow::Result<i64> {
     let ago = parse_duration_ms(text).map(|duration| wall_ms() - duration);
-    let time = ago.or(text.parse().ok().filter(|ms| *ms >= 0)).or_else(|| parse_date(text));
+    let ms = text.parse().ok().filter(|ms| *ms == 0 || *ms >= MS_MIN);
+    let time = ago.or(ms).or_else(|| parse_date(text));
     time.context(
         "expected a time such as 2026-12-24T18:00:00Z, a duration before now such as 90s, 15m, 2h \
-         or 7d, or milliseconds since 1970",
+         or 7d, or milliseconds since 1970 with at least 12 digits",
     )
 }
 

@@ -8,13 +8,14 @@ use ringlog_client::{
     PartitionHealth, RecordsToDelete, Result, StartPosition, TopicDescription, TopicSummary,
     counted,
 };
+use ringlog_metadata::internal_topics::dependents_of;
 use ringlog_wire::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::connect::ConnectArgs;
 use crate::names::{TopicName, TopicNames};
-use crate::output::{each, is_confirmed, json_line, numbers, or_dash, printable, say, size};
-use crate::settings::pairs;
+use crate::output::{confirm, each, json_line, numbers, or_dash, printable, say, size, warn};
+use crate::settings::{self, pairs};
 use crate::{table, time};
 
 /// Which broker, and what to do.
@@ -167,12 +168,17 @@ pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
             Err(Error::invalid("name the topics to delete"))
         }
         TopicCommand::Delete { topics, if_exists, yes } => {
-            // Scripts have always been able to delete a topic without --yes, as with Kafka's tool.
-            let is_yes = *yes || !std::io::IsTerminal::is_terminal(&std::io::stdin());
-            let question = format!("Delete {} with all records?", topics.get().join(", "));
-            if !is_confirmed(&question, is_yes) {
-                return Ok(());
+            let mut is_needed = false;
+            for name in topics.get() {
+                if let Some(dependents) = dependents_of(&name) {
+                    warn(&format!("{name} holds {dependents}"));
+                    is_needed = true;
+                }
             }
+            // As with Kafka's tool, a script deletes an ordinary topic without --yes.
+            let is_script = !std::io::IsTerminal::is_terminal(&std::io::stdin());
+            let question = format!("Delete {} with all records?", topics.get().join(", "));
+            confirm(&question, *yes || is_script && !is_needed)?;
             each(&topics.get(), |name| delete(admin, name, *if_exists, &mut tell))
         }
         TopicCommand::Consumers(topic) => {
@@ -212,10 +218,9 @@ fn delete_records(admin: &mut Admin, args: &TrimArgs, is_json: bool, tell: Tell<
         let rows: Vec<_> = plan.iter().map(row).collect();
         say(table::render(&["PARTITION", "OFFSETS TO DELETE"], &rows).trim_end());
     }
-    if plan.is_empty() || is_confirmed(&format!("Delete {offsets} for good?"), args.yes) {
-        admin.trim(name, &plan)?;
-        tell(format!("deleted {offsets} of topic {name}\n"), json!(plan));
-    }
+    confirm(&format!("Delete {offsets} for good?"), args.yes || plan.is_empty())?;
+    admin.trim(name, &plan)?;
+    tell(format!("deleted {offsets} of topic {name}\n"), json!(plan));
     Ok(())
 }
 
@@ -368,13 +373,19 @@ fn alter(admin: &mut Admin, args: &AlterArgs, tell: Tell<'_>) -> Result<()> {
             "nothing to alter: give --partitions, --config or --delete-config",
         ));
     }
+    let scope = ConfigScope::Topic(name.into());
+    let has_settings = !set.is_empty() || !delete.is_empty();
+    // New partitions cannot be taken back, so nothing may be refused after them.
+    if has_settings {
+        settings::check_change(admin, &scope, &set, delete)?;
+    }
     if let Some(count) = args.partitions {
         admin.add_partitions(name, count)?;
         let object = json!({"name": name, "partitions": count});
         tell(format!("topic {name} has {}\n", counted(count, "partition", "partitions")), object);
     }
-    if !set.is_empty() || !delete.is_empty() {
-        admin.change_settings(&ConfigScope::Topic(name.into()), &set, delete)?;
+    if has_settings {
+        admin.change_settings(&scope, &set, delete)?;
         let object = json!({"name": name, "set": set, "deleted": delete});
         tell(format!("updated the settings of topic {name}\n"), object);
     }

@@ -17,8 +17,13 @@ use ringlog_wire::api::describe_user_scram_credentials::{
 };
 use ringlog_wire::sasl::scram::ScramHash;
 use ringlog_wire::sasl::{SaslMechanism, Secret};
+use ringlog_wire::text;
+use serde::Serialize;
+use serde_json::json;
 
 use crate::connect::ConnectArgs;
+use crate::names::check_spaces;
+use crate::output::{json_line, printable};
 use crate::table;
 
 const PASSWORD_VARIABLE: &str = "RINGLOG_USER_PASSWORD";
@@ -31,6 +36,9 @@ pub struct UserArgs {
     /// How to reach the cluster.
     #[command(flatten)]
     pub connect: ConnectArgs,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
     /// What to do
     #[command(subcommand)]
     pub command: UserCommand,
@@ -69,26 +77,46 @@ pub struct PasswordArgs {
 /// One sentence that says what is wrong, and what to do where that is known.
 pub fn run(args: &UserArgs, out: &mut String) -> Result<(), Error> {
     let client = &mut BrokerClient::connect(&args.connect.bootstrap()?)?;
-    let text = match &args.command {
+    let (name, change, text) = match &args.command {
         UserCommand::Add(user @ PasswordArgs { name, .. }) => {
-            add(client, name, || password(user)).map(|()| format!("Added the user {name}.\n"))
+            add(client, name, || password(user))?;
+            (name, "added", "Added the user")
         }
         UserCommand::Password(user @ PasswordArgs { name, .. }) => {
-            existing(client, name)?.ok_or_else(|| unknown(name))?;
-            set_password(client, name, &password(user)?)?;
-            Ok(format!("Changed the password of {name}.\n"))
-        }
-        UserCommand::List => {
-            let row = |(name, mechanisms): (String, Vec<&str>)| vec![name, mechanisms.join(", ")];
-            let rows: Vec<_> = list(client)?.into_iter().map(row).collect();
-            Ok(table::render(&["USER", "MECHANISMS"], &rows))
+            change_password(client, name, || password(user))?;
+            (name, "password_changed", "Changed the password of")
         }
         UserCommand::Delete { name } => {
-            delete(client, name).map(|()| format!("Deleted the user {name}.\n"))
+            delete(client, name)?;
+            (name, "deleted", "Deleted the user")
+        }
+        UserCommand::List => {
+            let users = list(client)?;
+            let row = |user: &User| vec![user.name.clone(), user.mechanisms.join(", ")];
+            let table =
+                || table::render(&["USER", "MECHANISMS"], &Vec::from_iter(users.iter().map(row)));
+            *out += &if args.json { json_line(&users) } else { table() };
+            return Ok(());
         }
     };
-    out.push_str(&text?);
+    *out += &if args.json {
+        json_line(&json!({"name": name, "change": change}))
+    } else {
+        format!("{text} {}.\n", printable(name))
+    };
     Ok(())
+}
+
+/// Refuses the name of a user that was surely meant otherwise.
+///
+/// # Errors
+/// What to write instead.
+pub fn check_name(name: &str) -> Result<(), Error> {
+    check_spaces(name)?;
+    match name.strip_prefix("User:") {
+        Some(bare) => Err(Error::invalid(format!("a user's name has no type. Write {bare}"))),
+        None => Ok(()),
+    }
 }
 
 fn unknown(name: &str) -> Error {
@@ -136,17 +164,28 @@ pub fn add(
     name: &str,
     password: impl FnOnce() -> Result<Secret, Error>,
 ) -> Result<(), Error> {
+    check_name(name)?;
     if existing(client, name)?.is_some() {
         return Err(Error::refused(format!("the user {name} exists. Use `ringlog user password`")));
     }
     set_password(client, name, &password()?)
 }
 
-/// Sets the password of a new or an existing user, for both SCRAM mechanisms.
+/// Gives a user the password that `password` returns.
 ///
 /// # Errors
-/// The caller lacks Alter on the cluster.
-pub fn set_password(client: &mut BrokerClient, name: &str, password: &Secret) -> Result<(), Error> {
+/// There is no such user, there is no password, or the caller lacks Alter on the cluster.
+pub fn change_password(
+    client: &mut BrokerClient,
+    name: &str,
+    password: impl FnOnce() -> Result<Secret, Error>,
+) -> Result<(), Error> {
+    existing(client, name)?.ok_or_else(|| unknown(name))?;
+    set_password(client, name, &password()?)
+}
+
+/// Sets the password of a new or an existing user, for both SCRAM mechanisms.
+fn set_password(client: &mut BrokerClient, name: &str, password: &Secret) -> Result<(), Error> {
     [ScramHash::Sha256, ScramHash::Sha512].into_iter().try_for_each(|hash| {
         let upsertions = vec![ScramCredentialUpsertion::new(name, hash, password, &salt()?)];
         alter(client, AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions })
@@ -160,15 +199,17 @@ pub(crate) fn salt() -> Result<[u8; SALT_BYTES], Error> {
     Ok(salt)
 }
 
+#[allow(clippy::disallowed_methods, reason = "this command runs no shard")]
 fn password(user: &PasswordArgs) -> Result<Secret, Error> {
     let text = match (&user.password_file, std::env::var(PASSWORD_VARIABLE)) {
-        (Some(path), _) => std::fs::read_to_string(path)
+        (Some(path), _) => std::fs::File::open(path)
+            .and_then(text::read)
             .map_err(|error| format!("--password-file {}: {error}", path.display()))?,
         (None, Ok(text)) => text,
         // A terminal would show the password while it is typed.
         (None, Err(_)) if io::stdin().is_terminal() => String::new(),
         (None, Err(_)) => {
-            io::read_to_string(io::stdin()).map_err(|error| format!("standard input: {error}"))?
+            text::read(io::stdin()).map_err(|error| format!("standard input: {error}"))?
         }
     };
     match text.trim_end_matches(['\r', '\n']) {
@@ -180,15 +221,23 @@ fn password(user: &PasswordArgs) -> Result<Secret, Error> {
     }
 }
 
-/// The names of all users with their mechanisms, sorted by name.
+/// A SCRAM user.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct User {
+    name: String,
+    mechanisms: Vec<&'static str>,
+}
+
+/// All users, sorted by name.
 ///
 /// # Errors
 /// The caller lacks Describe on the cluster.
-pub fn list(client: &mut BrokerClient) -> Result<Vec<(String, Vec<&'static str>)>, Error> {
+pub fn list(client: &mut BrokerClient) -> Result<Vec<User>, Error> {
     let mut users = Vec::new();
     for user in describe(client, &[])? {
         let hashes = user.credential_infos.iter().filter_map(|it| ScramHash::with_id(it.mechanism));
-        users.push((user.user, hashes.map(|hash| SaslMechanism::Scram(hash).name()).collect()));
+        let mechanisms = hashes.map(|hash| SaslMechanism::Scram(hash).name()).collect();
+        users.push(User { name: user.user, mechanisms });
     }
     users.sort();
     Ok(users)

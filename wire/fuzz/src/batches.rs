@@ -82,7 +82,10 @@ fn opened(batch: &Batch<'_>) {
         let bytes = [&again.1.encode()[..], codecs.body()].concat();
         let (again, _) = Batch::parse(&bytes).expect("ours is whole");
         assert_eq!(again.verify_crc(), Ok(()));
-        assert_eq!(again.walk_opened(&mut codecs), Ok(summary));
+        let mut found = again.walk_opened(&mut codecs).expect("it is still good");
+        // Only a compressed batch has this figure.
+        found.inflated_record_bytes_max = summary.inflated_record_bytes_max;
+        assert_eq!(found, summary);
         codecs.trim();
     }
 }

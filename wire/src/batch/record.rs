@@ -123,6 +123,9 @@ pub struct WalkSummary {
     pub max_timestamp_delta: u32,
     /// How many records have no key.
     pub null_keys: u32,
+    /// The size in bytes of the largest record after decompression. It is 0 for a batch that is not
+    /// compressed.
+    pub inflated_record_bytes_max: usize,
 }
 
 /// How many records take the general path before the fast path is tried again.
@@ -361,6 +364,7 @@ impl SummaryBuilder {
             max_timestamp: header.base_timestamp.wrapping_add(deltas.1),
             max_timestamp_delta: self.delta_max_index,
             null_keys: self.null_keys,
+            inflated_record_bytes_max: 0,
         }
     }
 }

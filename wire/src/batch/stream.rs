@@ -9,7 +9,7 @@ use std::convert::Infallible;
 
 use super::inflate::{DecompressedStream, Tee};
 use super::record::{RecordCursor, RecordFacts, SummaryBuilder, walk_record};
-use super::{BatchError, BatchHeader, WalkSummary};
+use super::{BatchError, BatchHeader, Compression, WalkSummary};
 
 /// The maximum length of a varint, in bytes.
 const VARINT_BYTES_MAX: usize = 10;
@@ -25,6 +25,8 @@ pub struct ScannedRecord {
     pub timestamp: i64,
     /// Whether the record has a key.
     pub has_key: bool,
+    /// The record's size in bytes, without its length prefix.
+    pub bytes: usize,
 }
 
 /// How a walk ended.
@@ -59,11 +61,12 @@ pub(super) fn walk_stream<T>(
     let count = u32::try_from(header.records_count)
         .map_err(|_| BatchError::RecordsCount(header.records_count))?;
     let mut tally = SummaryBuilder::default();
+    let mut inflated_record_bytes_max = 0;
     for index in 0..count {
-        let facts = match one_record(stream, tee)? {
-            Some(facts) => facts,
-            None => return Err(BatchError::Record(index)),
-        };
+        let length = varint(stream, &mut { usize::MAX }, tee)?;
+        let bytes = length.and_then(|length| usize::try_from(length).ok());
+        let bytes = bytes.ok_or(BatchError::Record(index))?;
+        let facts = one_record(stream, bytes, tee)?.ok_or(BatchError::Record(index))?;
         if dense && facts.offset_delta as u32 != index {
             return Err(BatchError::OffsetDelta(index));
         }
@@ -72,26 +75,34 @@ pub(super) fn walk_stream<T>(
             offset_delta: facts.offset_delta,
             timestamp: header.base_timestamp.wrapping_add(facts.timestamp_delta),
             has_key: !facts.key_is_null,
+            bytes,
         };
         if let Some(found) = until(seen) {
             return Ok(WalkOutcome::At(found));
         }
         tally.add(index, &facts);
+        inflated_record_bytes_max = bytes.max(inflated_record_bytes_max);
     }
     if stream.wants(1, tee)? {
         return Err(BatchError::Trailing(stream.rest().len()));
     }
-    Ok(WalkOutcome::Whole(tally.summary(header, count)))
+    if header.compression() == Ok(Compression::None) {
+        inflated_record_bytes_max = 0;
+    }
+    Ok(WalkOutcome::Whole(WalkSummary {
+        inflated_record_bytes_max,
+        ..tally.summary(header, count)
+    }))
 }
 
-/// Validates the next record. Returns `None` if it is malformed or the stream has ended.
+/// Validates the next record, which has `length` bytes. Returns `None` if it is malformed or the
+/// stream has ended.
 #[inline(always)]
 fn one_record(
     stream: &mut DecompressedStream<'_>,
+    length: usize,
     tee: &mut Tee<'_>,
 ) -> Result<Option<RecordFacts>, BatchError> {
-    let Some(length) = varint(stream, &mut { usize::MAX }, tee)? else { return Ok(None) };
-    let Ok(length) = usize::try_from(length) else { return Ok(None) };
     if length > stream.window_bytes() {
         return large_record(stream, length, tee);
     }

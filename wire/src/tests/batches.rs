@@ -47,6 +47,7 @@ fn what_is_built_is_read() {
         max_timestamp: 1_700_000_000_006,
         max_timestamp_delta: 6,
         null_keys: 10,
+        inflated_record_bytes_max: 0,
     };
     assert_eq!(summary, expected);
     assert_eq!(batch.header().max_timestamp, summary.max_timestamp);

@@ -46,7 +46,10 @@ fn what_is_compressed_opens_to_the_same_bytes() {
         for codec in CODECS {
             for level in [1, 3, 9, 22] {
                 let small = compressed(&plain, codec, level);
-                assert_eq!(walk(&small, &mut codecs), Ok(expected), "{codec:?} {count} x {bytes}");
+                let mut found = walk(&small, &mut codecs).expect("good");
+                let largest = std::mem::take(&mut found.inflated_record_bytes_max);
+                assert_eq!(found, expected, "{codec:?} {count} x {bytes}");
+                assert!(codec == Compression::None || (bytes..bytes + 40).contains(&largest));
                 let back = compressed(&small, Compression::None, 0);
                 assert_eq!(back, plain, "{codec:?} {level}: {count} x {bytes}");
                 if bytes > 10_000 {
@@ -214,7 +217,8 @@ fn snappy_comes_raw_too() {
     let raw = snap::raw::Encoder::new().compress_vec(batch.body()).expect("memory");
     let mut codecs = Codecs::new();
     let found = walk(&rebuilt(&plain, Compression::Snappy, &raw), &mut codecs);
-    assert_eq!(found, batch.walk());
+    assert_eq!(found, walk(&compressed(&plain, Compression::Snappy, 0), &mut codecs));
+    assert_eq!(found.expect("good").records, 100);
 }
 
 #[test]

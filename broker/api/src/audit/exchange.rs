@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 
 use ringlog_metadata::MetadataImage;
-use ringlog_metrics::audit::{Auditor, Change, Outcome};
+use ringlog_metrics::audit::{Auditor, Change, GroupLines, Outcome};
 use ringlog_wire::message::Message;
 use ringlog_wire::{DecodeError, ErrorCode};
 
@@ -21,12 +21,21 @@ pub struct Exchange<'a> {
 
 impl Exchange<'_> {
     /// Writes one line.
-    pub fn record(&self, mut change: Change<'_>) {
+    pub fn record(&self, change: Change<'_>) {
+        self.auditor.record(self.with_doubt(change));
+    }
+
+    /// Writes one line about a group, which has a budget of its own.
+    pub fn record_for_group(&self, group: &str, change: Change<'_>) {
+        self.auditor.record_for_group(group, GroupLines::Others, self.with_doubt(change));
+    }
+
+    fn with_doubt<'c>(&self, mut change: Change<'c>) -> Change<'c> {
         // The second attempt may have failed, or have found nothing to do, because of the first.
         if self.was_repeated && change.outcome != Outcome::Done {
             change.outcome = Outcome::Unknown;
         }
-        self.auditor.record(change);
+        change
     }
 
     pub fn request<Q: Message>(&self) -> Result<Q, DecodeError> {

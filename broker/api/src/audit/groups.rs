@@ -42,13 +42,16 @@ pub(super) fn delete_offsets(exchange: &Exchange<'_>) -> Result<(), DecodeError>
     for topic in &request.topics {
         for partition in &topic.partitions {
             let index = partition.partition_index;
-            exchange.record(Change {
-                action: "delete-offset",
-                resource: &Resource::group(&request.group_id),
-                old: &format_args!("topic={} partition={index}", topic.name),
-                new: &"",
-                outcome: outcomes.next(&(&topic.name, index)),
-            });
+            exchange.record_for_group(
+                &request.group_id,
+                Change {
+                    action: "delete-offset",
+                    resource: &Resource::group(&request.group_id),
+                    old: &format_args!("topic={} partition={index}", topic.name),
+                    new: &"",
+                    outcome: outcomes.next(&(&topic.name, index)),
+                },
+            );
         }
     }
     Ok(())
@@ -65,16 +68,19 @@ pub(super) fn reset_share_offsets(exchange: &Exchange<'_>) -> Result<(), DecodeE
     for topic in &request.topics {
         for partition in &topic.partitions {
             let (name, index) = (&topic.topic_name, partition.partition_index);
-            exchange.record(Change {
-                action: "reset-offset",
-                resource: &Resource::group(&request.group_id),
-                old: &"",
-                new: &format_args!(
-                    "topic={name} partition={index} offset={}",
-                    partition.start_offset
-                ),
-                outcome: outcomes.next(&(name, index)),
-            });
+            exchange.record_for_group(
+                &request.group_id,
+                Change {
+                    action: "reset-offset",
+                    resource: &Resource::group(&request.group_id),
+                    old: &"",
+                    new: &format_args!(
+                        "topic={name} partition={index} offset={}",
+                        partition.start_offset
+                    ),
+                    outcome: outcomes.next(&(name, index)),
+                },
+            );
         }
     }
     Ok(())
@@ -86,13 +92,16 @@ pub(super) fn delete_share_offsets(exchange: &Exchange<'_>) -> Result<(), Decode
     let results = response.responses.iter().map(|result| (&result.topic_name, result.error_code));
     let mut outcomes = Outcomes::new(results).with_overall(response.error_code);
     for topic in &request.topics {
-        exchange.record(Change {
-            action: "delete-offset",
-            resource: &Resource::group(&request.group_id),
-            old: &format_args!("topic={}", topic.topic_name),
-            new: &"",
-            outcome: outcomes.next(&&topic.topic_name),
-        });
+        exchange.record_for_group(
+            &request.group_id,
+            Change {
+                action: "delete-offset",
+                resource: &Resource::group(&request.group_id),
+                old: &format_args!("topic={}", topic.topic_name),
+                new: &"",
+                outcome: outcomes.next(&&topic.topic_name),
+            },
+        );
     }
     Ok(())
 }

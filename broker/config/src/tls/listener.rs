@@ -1,9 +1,13 @@
 //! The TLS of one listener, and the replacement of its certificates while the node runs.
 //!
-//! Invariant: new stores are used only if all of them are good. Otherwise the old ones stay.
+//! Invariants:
+//! - New stores are used only if all of them are good. Otherwise the old ones stay.
+//! - A dynamic setting comes from a request, so it may name a file only in a folder that the node's
+//!   own configuration has chosen.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlog_metadata::MetadataImage;
@@ -21,7 +25,16 @@ pub(super) const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 pub(super) const NEW_SUBJECT: &str = "ssl.allow.dn.changes";
 pub(super) const NEW_HOSTS: &str = "ssl.allow.san.changes";
 
+/// How the names of the settings end that name a store's file.
+pub(super) const LOCATION: &str = "store.location";
+
 type Values = BTreeMap<String, String>;
+
+/// The folder that has the file at `path`.
+pub(super) fn folder_of(path: &str) -> Option<PathBuf> {
+    Some(crate::absolute(Path::new(path.trim())).parent()?.into())
+        .filter(|_| !path.trim().is_empty())
+}
 
 /// Finds the values of one listener's settings.
 pub(super) struct ListenerSettings {
@@ -29,12 +42,33 @@ pub(super) struct ListenerSettings {
     prefix: String,
     has_sasl: bool,
     statics: Values,
+    /// The folders whose files dynamic settings may name.
+    dirs: Vec<PathBuf>,
 }
 
 impl ListenerSettings {
-    pub fn new(name: &str, protocol: SecurityProtocol, statics: Values) -> ListenerSettings {
+    pub fn new(
+        name: &str,
+        protocol: SecurityProtocol,
+        statics: Values,
+        dirs: Vec<PathBuf>,
+    ) -> ListenerSettings {
         let prefix = format!("listener.name.{}.", name.to_lowercase());
-        ListenerSettings { name: name.into(), prefix, has_sasl: protocol.has_sasl(), statics }
+        ListenerSettings { name: name.into(), prefix, has_sasl: protocol.has_sasl(), statics, dirs }
+    }
+
+    /// Checks the files that the settings name, without touching them.
+    fn check_locations(&self, dynamic: &Values) -> Result<(), InvalidValue> {
+        for name in ["ssl.keystore.location", "ssl.truststore.location"] {
+            let folder = self.get(dynamic, name).and_then(|path| folder_of(&path));
+            if folder.is_some_and(|folder| !self.dirs.contains(&folder)) {
+                return Err(invalid!(
+                    "{name} must lie beside a store of the node's own configuration, or in a \
+                     folder of its --tls-dirs"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// A name with the listener's prefix wins over one without, and then a dynamic value wins over
@@ -197,7 +231,10 @@ impl ListenerTls {
     pub fn refresh(&self) {
         let ActiveKeyStores { dynamic, fingerprint: last, .. } = self.state();
         // The fingerprint comes first, so that a file which changes meanwhile is read again.
-        let fingerprint = TlsMaterial::fingerprint(&|name| self.settings.get(&dynamic, name));
+        let may_read = self.settings.check_locations(&dynamic).is_ok();
+        let fingerprint = TlsMaterial::fingerprint(&|name| {
+            self.settings.get(&dynamic, name).filter(|_| may_read || !name.ends_with(LOCATION))
+        });
         if fingerprint == last {
             return;
         }
@@ -228,6 +265,7 @@ impl ListenerTls {
 
     /// Reads stores, and checks that they can follow the present ones.
     fn load_successor(&self, dynamic: &Values) -> Result<LoadedKeyStores, StoresRefusal> {
+        self.settings.check_locations(dynamic)?;
         let used = ListenerUse { accepts: self.server.is_some(), connects: self.client.is_some() };
         let loaded = LoadedKeyStores::new(&self.settings, dynamic, used)?;
         self.check_change(&loaded.material)?;

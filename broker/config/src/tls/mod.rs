@@ -120,9 +120,12 @@ pub(super) fn resolve(
     }
     let statics: BTreeMap<_, _> =
         given.iter().map(|it| (it.name.clone(), it.given.value.clone())).collect();
+    let stores = statics.iter().filter(|(name, _)| name.ends_with(listener::LOCATION));
+    let mut dirs = Vec::from_iter(stores.filter_map(|(_, path)| listener::folder_of(path)));
+    dirs.extend(sources.paths("--tls-dirs", sources.flags.tls_dirs.as_ref(), report));
     let mut tls = TlsListeners::default();
     for (name, protocol, used) in uses {
-        let settings = ListenerSettings::new(name, protocol, statics.clone());
+        let settings = ListenerSettings::new(name, protocol, statics.clone(), dirs.clone());
         let problem = match ListenerTls::load(settings, used) {
             Ok(listener) => {
                 let material = listener.state().material;

@@ -3,6 +3,7 @@
 
 mod access;
 mod schemas;
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -13,8 +14,7 @@ use std::sync::{Arc, Mutex};
 
 use hyper::Method;
 use ringlog_client::{
-    Admin, ConfigScope, Error, ErrorKind, NewMessage, NewTopic, PartitionSelection,
-    RecordsToDelete, ResetPlan, ResetTarget, StartPosition,
+    Admin, ConfigScope, Error, ErrorKind, PartitionSelection, ResetPlan, ResetTarget,
 };
 use ringlog_config::Config;
 use ringlog_metadata::access::{Principal, Resource};
@@ -24,7 +24,10 @@ use ringlog_metrics::status::{LeaderChange, SharedStatus};
 use ringlog_mirror::status::MirrorStatus;
 use ringlog_schemas::{MessageDecoder, SchemaWorkers};
 use ringlog_tools::acl::Acl;
+use ringlog_tools::encoding::MessageEncoders;
 use ringlog_tools::registry::{DECODE_TIMEOUT, RegistrySchemas, RestClient};
+use ringlog_tools::settings;
+use ringlog_wire::sasl::Secret;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -66,21 +69,21 @@ static OPERATIONS: &[ConsoleOperation] = &[
     ConsoleOperation { method: Method::GET, name: "overview", needs_health: true, run: overview },
     get("cluster", cluster),
     get("topics", |admin, _| json(admin.list_topics()?)),
-    get("topic", |admin, call| json(admin.describe_topic(&call.parameter::<String>("name")?)?)),
+    get("topic", topics::describe),
     get("topic/consumers", |admin, call| {
         json(admin.readers_of(&call.parameter::<String>("name")?)?)
     }),
-    post("topic/plan-trim", plan_trim),
-    post("topic/trim", trim),
-    post("topic/create", create_topic),
-    post("topic/grow", grow_topic),
-    post("topic/delete", delete_topic),
+    post("topic/plan-trim", topics::plan_trim),
+    post("topic/trim", topics::trim),
+    post("topic/create", topics::create),
+    post("topic/grow", topics::grow),
+    post("topic/delete", topics::delete),
     // This changes nothing, but the offsets of 10,000 partitions do not fit into an address.
     post("messages", |admin, call| {
         json(messages::search(admin, parse(call.body)?, call.node.clocks, &call.decoder())?)
     }),
     get("message", message),
-    post("produce", produce),
+    post("produce", topics::produce),
     get("groups", groups),
     get("group", group),
     post("group/plan", plan_reset),
@@ -119,17 +122,18 @@ pub(super) struct NodeInfo {
     clocks: Clocks,
     /// The registry has other workers, so that decoding cannot delay a registration.
     workers: SchemaWorkers,
-    /// The decoder for `--schema-registry`, which all users share.
+    /// The address of `--schema-registry`.
+    outside_registry: Option<Secret>,
+    /// The decoder for that registry, which all users share.
     outside_decoder: Option<Arc<MessageDecoder<'static>>>,
 }
 
 impl NodeInfo {
     pub fn new(config: &Config, clocks: Clocks, status: &Arc<SharedStatus>) -> NodeInfo {
         let workers = SchemaWorkers::default();
-        let outside_decoder = config.console.schema_registry.as_ref().map(|url| {
-            let registry = RestClient::at(url.expose(), None, DECODE_TIMEOUT);
-            let registry = registry.expect("the configuration has checked the address");
-            Arc::new(MessageDecoder::new(workers.clone(), RegistrySchemas(registry)))
+        let outside_registry = config.console.schema_registry.clone();
+        let outside_decoder = outside_registry.as_ref().map(|url| {
+            Arc::new(MessageDecoder::new(workers.clone(), RegistrySchemas(registry_at(url))))
         });
         NodeInfo {
             id: config.node_id,
@@ -139,9 +143,15 @@ impl NodeInfo {
             started_ms: (clocks.wall_ms)(),
             clocks,
             workers,
+            outside_registry,
             outside_decoder,
         }
     }
+}
+
+fn registry_at(url: &Secret) -> RestClient {
+    let registry = RestClient::at(url.expose(), None, DECODE_TIMEOUT);
+    registry.expect("the configuration has checked the address")
 }
 
 /// One request for an operation.
@@ -171,6 +181,17 @@ impl ConsoleCall<'_> {
                 self.node.workers.clone(),
                 RegistrySchemas(self.registry),
             )),
+        }
+    }
+
+    fn encoders(&self, topic: &str) -> Result<MessageEncoders, Error> {
+        let workers = &self.node.workers;
+        match &self.node.outside_registry {
+            Some(url) => MessageEncoders::of_topic(workers, registry_at(url), topic),
+            None if self.registry.is_on() => {
+                MessageEncoders::of_topic(workers, self.registry, topic)
+            }
+            None => Ok(MessageEncoders::default()),
         }
     }
 
@@ -243,11 +264,6 @@ fn settings(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     json(admin.settings(&parse(call.parameter::<String>("scope")?.as_bytes())?)?)
 }
 
-fn create_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
-    let topic: NewTopic = parse(call.body)?;
-    call.audited("create-topic", &Resource::topic(&topic.name), admin.create_topic(&topic))
-}
-
 fn change_settings(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Change {
@@ -263,29 +279,9 @@ fn change_settings(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult
         ConfigScope::Cluster => "Broker:<default>".into(),
         ConfigScope::Loggers(id) => format!("Loggers:{id}"),
     };
-    call.audited("change-setting", &resource, admin.change_settings(&scope, &set, &delete))
-}
-
-fn plan_trim(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
-    #[derive(Deserialize)]
-    struct Wish {
-        name: String,
-        partitions: Vec<i32>,
-        first_kept: StartPosition,
-    }
-    let Wish { name, partitions, first_kept } = parse(call.body)?;
-    json(admin.plan_trim(&name, &partitions, first_kept)?)
-}
-
-/// Deletes exactly the messages that the user has seen in the preview.
-fn trim(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
-    #[derive(Deserialize)]
-    struct Plan {
-        name: String,
-        plan: Vec<RecordsToDelete>,
-    }
-    let Plan { name, plan } = parse(call.body)?;
-    call.audited("delete-records", &Resource::topic(&name), admin.trim(&name, &plan).map(drop))
+    let changed = settings::check_change(admin, &scope, &set, &delete)
+        .and_then(|()| admin.change_settings(&scope, &set, &delete));
+    call.audited("change-setting", &resource, changed)
 }
 
 fn mirrors(admin: &mut Admin, _: &ConsoleCall<'_>) -> OperationResult {
@@ -305,25 +301,9 @@ fn abort_transaction(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResu
     call.audited("end-transaction", &Resource::topic(&topic), aborted.map(drop))
 }
 
-fn grow_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
-    #[derive(Deserialize)]
-    struct Growth {
-        name: String,
-        partitions: i32,
-    }
-    let Growth { name, partitions } = parse(call.body)?;
-    let added = admin.add_partitions(&name, partitions);
-    call.audited("add-partitions", &Resource::topic(&name), added.map(drop))
-}
-
 #[derive(Deserialize)]
 struct NameParameter {
     name: String,
-}
-
-fn delete_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
-    let NameParameter { name } = parse(call.body)?;
-    call.audited("delete-topic", &Resource::topic(&name), admin.delete_topic(&name))
 }
 
 fn message(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
@@ -332,24 +312,6 @@ fn message(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
         messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?;
     call.decoder().decode(&topic, &mut message);
     json(message)
-}
-
-fn produce(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
-    #[derive(Deserialize)]
-    struct Typed {
-        topic: String,
-        partition: Option<i32>,
-        key: Option<String>,
-        value: Option<String>,
-        #[serde(default)]
-        headers: Vec<(String, String)>,
-    }
-    let Typed { topic, partition, key, value, headers } = parse(call.body)?;
-    let headers = headers.into_iter().map(|(name, value)| (name, Some(value.into()))).collect();
-    let key = key.map(String::into_bytes);
-    let value = value.map(String::into_bytes);
-    let message = NewMessage { partition, key, value, headers, timestamp: None };
-    call.audited("produce", &Resource::topic(&topic), admin.produce(&topic, message))
 }
 
 fn group(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {

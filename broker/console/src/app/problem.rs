@@ -70,7 +70,7 @@ impl From<Error> for ConsoleError {
             ErrorKind::NotAuthorized => StatusCode::FORBIDDEN,
             ErrorKind::NotFound => StatusCode::NOT_FOUND,
             ErrorKind::InvalidInput => StatusCode::BAD_REQUEST,
-            ErrorKind::Refused => StatusCode::CONFLICT,
+            ErrorKind::Refused | ErrorKind::NotConfirmed => StatusCode::CONFLICT,
             ErrorKind::CannotConnect | ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             ErrorKind::Other => StatusCode::BAD_GATEWAY,
         };

@@ -11,15 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_client::{BootstrapServers, BrokerClient, requests};
+use ringlog_metadata::broker_config::HIGHEST_SCHEMA_ID;
+use ringlog_metadata::image::RESOURCE_BROKER;
 use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC as TOPIC, schemas_topic};
 use ringlog_metadata::{MetadataImage, PartitionImage};
 use ringlog_metrics::ShardQuery;
 use ringlog_partition::condition::AppendCondition;
-use ringlog_registry::{AUTHOR_HEADER, Error, RegistryErrorCode, RegistryRecord};
+use ringlog_registry::{AUTHOR_HEADER, Error, RegistryErrorCode, RegistryRecord, SchemaId};
 use ringlog_shard::ShardId;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
 use ringlog_wire::api::fetch::{self, FetchResponse};
+use ringlog_wire::api::incremental_alter_configs::{self, IncrementalAlterConfigsResponse};
 use ringlog_wire::api::list_groups::{self, ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::api::list_offsets::{self, ListOffsetsResponse};
 use ringlog_wire::api::metadata::{self, MetadataResponse};
@@ -125,6 +128,18 @@ impl BrokerConnections {
                 result.error_message.as_deref().unwrap_or(code.name()).trim_end_matches('.')
             ))),
         }
+    }
+
+    /// Has the controller store the highest id that may have been given out.
+    pub fn store_highest_id(&mut self, id: SchemaId) -> Result<(), Error> {
+        let id = id.to_string();
+        let change = [(HIGHEST_SCHEMA_ID, Some(id.as_str()))];
+        let request = requests::alter_configs(RESOURCE_BROKER, &[String::new()], change);
+        let response: IncrementalAlterConfigsResponse =
+            self.call(self.node.config.node_id, &incremental_alter_configs::API, &request)?;
+        let result = only(response.responses)?;
+        ringlog_client::check(result.error_code, &result.error_message)
+            .map_err(|error| explain(error.about("the controller does not reserve a new id")))
     }
 
     fn ask_controller(

@@ -11,7 +11,7 @@ use hyper::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use ringlog_config::tls::ListenerTls;
 use ringlog_config::{ConsoleAccess, RegistryAccess};
-use ringlog_metadata::access::{AclSubject, Principal};
+use ringlog_metadata::access::{AclOperation, AclSubject, ClientRights, Principal, Resource};
 use ringlog_registry::{BODY_BYTES_MAX, Error, MEDIA_TYPE, RegistryErrorCode, RegistryRequest};
 use ringlog_wire::sasl::login::SaslCredentials;
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,7 +24,7 @@ use super::{ConnectionLogin, PendingRequest, RegistryService};
 use crate::body::{BODY_TIMEOUT, BodyError, OnBody, SMALL_BYTES, read_body};
 use crate::certificates::Chain;
 use crate::guard;
-use crate::response::{HttpResponse, build_response};
+use crate::response::{CHALLENGE, HttpResponse, build_response};
 
 /// For how long a request is tried again while the topic is not available.
 const RETRY_TIME: Duration = Duration::from_secs(10);
@@ -67,7 +67,7 @@ impl RegistryService {
         let mut response =
             build_response(status, MEDIA_TYPE, result.unwrap_or_else(|it| it.body().into()));
         if status == StatusCode::UNAUTHORIZED {
-            let challenge = HeaderValue::from_static("Basic realm=\"Ringlog\"");
+            let challenge = HeaderValue::from_static(CHALLENGE);
             response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
         }
         response
@@ -152,6 +152,22 @@ impl RegistryService {
         self.logins.tls_listeners()
     }
 
+    /// Whether this node can check a login now.
+    pub(crate) fn knows_users(&self) -> bool {
+        self.node.config.is_broker && self.node.image().is_ok()
+    }
+
+    /// Whether a client at this address may describe the cluster, which tells it the names of all
+    /// topics and groups.
+    pub(crate) fn may_describe_cluster(&self, principal: &Principal, peer: IpAddr) -> bool {
+        let Some(authorizer) = self.node.config.authorizer.as_deref() else { return true };
+        self.node.image().is_ok_and(|image| {
+            let host = peer.to_canonical();
+            let rights = ClientRights { authorizer, acls: &image.acls, principal, host };
+            rights.allows(AclOperation::Describe, Resource::CLUSTER)
+        })
+    }
+
     /// The cluster's id, by which a command knows that it has reached the right registry.
     pub(crate) fn cluster_id(&self) -> Result<String, Error> {
         Ok(self.node.image()?.cluster_id.to_string())
@@ -176,6 +192,11 @@ pub(crate) struct RegistrySession<'a> {
 }
 
 impl RegistrySession<'_> {
+    /// Whether this broker has a registry.
+    pub fn is_on(&self) -> bool {
+        self.service.require_on().is_ok()
+    }
+
     /// The API's answer to a GET request for a percent-encoded path and query. This blocks.
     pub fn respond(&self, target: &str) -> Result<String, Error> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));

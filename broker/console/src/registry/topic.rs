@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::config_value::is_true;
 use ringlog_metadata::image::RESOURCE_TOPIC;
-use ringlog_metadata::internal_topics::SCHEMAS_TOPIC as TOPIC;
+use ringlog_metadata::internal_topics::{SCHEMAS_TOPIC as TOPIC, highest_schema_id};
 use ringlog_metadata::{MetadataImage, topic_config};
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_registry::{Error, FULL, RegistryErrorCode, RegistryRecord};
+use ringlog_registry::{Error, FULL, RegistryErrorCode, RegistryRecord, SchemaId};
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 
 use super::brokers::{AppendOutcome, BrokerConnections, SchemasTopicLeader, unavailable, unusable};
@@ -82,6 +82,9 @@ impl SchemasTopic {
             self.read_at = Some(now);
             let since = self.outage.as_ref().map_or(now, |it| it.since);
             self.outage = self.read().err().map(|error| ReadOutage { since, error });
+            if let Ok(image) = self.node.image() {
+                self.state.write().registry.reserved_id = SchemaId(highest_schema_id(&image));
+            }
             self.report();
         }
         self.outage.as_ref().map_or(Ok(()), |it| Err(it.error.clone()))
@@ -98,7 +101,19 @@ impl SchemasTopic {
         let Some(leader) = seen.leader else {
             return self.brokers.create_topic().map(|()| AppendOutcome::Outdated);
         };
+        // The metadata comes first. So no id can be seen that would not survive the topic.
+        if let Some(id) = records.iter().filter_map(RegistryRecord::schema_id).max() {
+            self.reserve(id)?;
+        }
         self.brokers.append(leader, seen.end, records, author)
+    }
+
+    /// Notes in the cluster's metadata that all ids up to `id` are taken.
+    fn reserve(&mut self, id: SchemaId) -> Result<(), Error> {
+        if id.0 > highest_schema_id(&*self.node.image()?) {
+            self.brokers.store_highest_id(id)?;
+        }
+        Ok(())
     }
 
     /// Keeps the state and `/health` up to date while no request does so.
@@ -110,6 +125,10 @@ impl SchemasTopic {
             return Ok(());
         }
         self.catch_up((self.node.clocks.now)())?;
+        // Other registries write to the topic without reserving their ids. If this fails, the next
+        // refresh tries again.
+        let highest = self.state.read().registry.highest_id;
+        let _ = self.reserve(highest);
         self.check_writable()
     }
 
@@ -118,7 +137,7 @@ impl SchemasTopic {
         let topic = image.topic_named(TOPIC);
         let known = self.state.read().position.leader;
         if known.is_some_and(|it| image.topic(it.topic).is_none()) {
-            tracing::warn!("the topic {TOPIC} was deleted, so all schemas and their ids are gone");
+            tracing::warn!("the topic {TOPIC} was deleted, so all schemas are gone");
             *self.state.write() = ReplayedRegistry::new(&self.node.config);
         }
         let Some((topic, partition)) = topic.and_then(|it| Some((it, it.partitions.get(&0)?)))
@@ -154,8 +173,8 @@ impl SchemasTopic {
             if !self.brokers.has_records(leader, epoch, position.end)? {
                 tracing::warn!(
                     offset = position.end - 1,
-                    "the new leader of {TOPIC} lacks a record that this node has read. After an \
-                     unclean election, schemas are lost and their ids may be given out again"
+                    "the new leader of {TOPIC} lacks a record that this node has read. After \
+                     an unclean election, schemas are lost"
                 );
                 return Ok(false);
             }

@@ -15,7 +15,7 @@ use ringlog_metadata::config_value::{list_items, retired, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{
-    InvalidSetting, MetadataError, MetadataImage, TopicImage, broker_config, features,
+    InvalidSetting, MetadataError, MetadataImage, TopicImage, broker_config, features, mistaken_names,
     group_config, names, tiering, topic_config,
 };
 use ringlog_wire::ErrorCode;
@@ -254,6 +254,7 @@ impl Controller {
         let asked = resource.changes.iter().filter(|(_, op, _)| *op != AlterConfigOp::Delete);
         let asked: Vec<&str> = asked.map(|(name, _, _)| name.as_str()).collect();
         broker_config::check(&borrowed(next), &asked)
+            .and_then(|()| mistaken_names::check(&asked))
             .and_then(|()| broker_config::check_scope(name, &asked))
             .and_then(|()| self.check_broker_together(name, next))
             // Any other node may be an Apache broker, which obeys such settings.
@@ -386,6 +387,7 @@ pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Metadata
     let values = apply_changes(resource, Configs::new(), &Configs::new())?;
     let asked: Vec<&str> = values.keys().map(String::as_str).collect();
     broker_config::check(&borrowed(&values), &asked).map_err(invalid)?;
+    mistaken_names::check(&asked).map_err(invalid)?;
     broker_config::check_scope(&name, &asked).map_err(invalid)?;
     refuse_inert(&asked).map_err(invalid)
 }

@@ -247,9 +247,8 @@ impl GroupCoordinator {
         (responses, resets)
     }
 
-    /// Describes a commit that is a reset. A tool commits as a client that is no member. So does a
-    /// consumer that assigns its own partitions, but that one has a group that never had members,
-    /// and its offsets rise.
+    /// Describes a commit that changes an offset from outside the group. A tool's reset does that,
+    /// and so does a consumer that assigns its own partitions.
     fn as_reset(
         &self,
         context: &CommitContext,
@@ -261,11 +260,7 @@ impl GroupCoordinator {
         }
         let (partition, new) = (asked.partition, asked.offset);
         let old = self.offsets.get(context.group_id, topic, partition).map(|old| old.offset);
-        let group = self.groups.get(context.group_id);
-        let has_had_members = group.is_some_and(|group| !group.any().protocol_type().is_empty());
-        let goes_back = old.is_some_and(|old| new < old);
-        let is_reset = goes_back || has_had_members && old != Some(new);
-        is_reset.then(|| OffsetReset { topic: topic.into(), partition, old, new })
+        (old != Some(new)).then(|| OffsetReset { topic: topic.into(), partition, old, new })
     }
 
     fn check_committer(&self, context: &CommitContext) -> Result<(), ErrorCode> {

@@ -351,7 +351,7 @@ impl GroupOutput {
 pub struct CommittedOffsets {
     /// The response for the client.
     pub response: OffsetCommitResponse,
-    /// The commits that were no progress of a consumer, for the audit lines.
+    /// The commits that have changed an offset from outside the group, for the audit lines.
     pub resets: Vec<OffsetReset>,
 }
 

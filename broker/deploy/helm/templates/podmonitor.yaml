@@ -12,6 +12,11 @@ spec:
   podMetricsEndpoints:
     - port: http
       scheme: {{ include "ringlog.scheme" . }}
+      {{- with .Values.metrics.podMonitor.loginSecret }}
+      basicAuth:
+        username: {name: {{ quote . }}, key: username}
+        password: {name: {{ quote . }}, key: password}
+      {{- end }}
       {{- with .Values.tls.secretName }}
       tlsConfig:
         ca: {secret: {name: {{ quote . }}, key: ca.crt}}

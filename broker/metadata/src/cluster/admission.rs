@@ -12,7 +12,10 @@ use ringlog_wire::{Address, Uuid};
 
 use super::directories::METADATA_VERSION_MIN;
 use crate::access::STANDARD_AUTHORIZER;
-use crate::{BrokerImage, MetadataDelta, MetadataImage, features, no_effect, tiering};
+use crate::image::DIRECTORY_MIGRATING;
+use crate::{
+    BrokerImage, MetadataDelta, MetadataImage, PartitionImage, features, ids, no_effect, tiering,
+};
 
 /// How many partitions or topics a message names.
 const NAMED_MAX: usize = 5;
@@ -27,6 +30,8 @@ pub struct JoiningBroker {
     /// The ids of its directories that are absent or were declared lost. It is `None` unless
     /// Ringlog has run with several directories, and has listed them.
     pub unavailable: Option<Vec<Uuid>>,
+    /// The ids of the directories that the operator has given up with `--lost-dirs`.
+    pub lost: Vec<Uuid>,
     /// The name of the listener through which brokers reach each other.
     pub listener: String,
     /// The security protocol of that listener.
@@ -67,6 +72,7 @@ pub fn check(image: &MetadataImage, applicant: &JoiningBroker) -> Result<(), Not
         too_old_for_directories(image, applicant),
         replicas_in_other_directories(image, applicant),
         unknown_broker(image, applicant),
+        unrecorded_replicas(image, applicant),
     ];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
     if reasons.is_empty() { Ok(()) } else { Err(NotAdmitted { reasons }) }
@@ -233,6 +239,55 @@ fn replicas_in_other_directories(
             some_of(&missing)
         )
     })
+}
+
+/// A broker [awaits](awaited_directory) the directory that the metadata records for a replica.
+/// Before metadata version 3.7 it records none. A broker that returns without any of its replicas
+/// then has to stay out, because the controller would elect it.
+fn unrecorded_replicas(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
+    let JoiningBroker { node_id, ref partitions, ref lost, .. } = *applicant;
+    // A restore registers the brokers that have yet to start, with the epoch -1.
+    let has_run = image.brokers.get(&node_id).is_some_and(|broker| broker.epoch >= 0);
+    let is_recorded = image.metadata_version() >= Some(METADATA_VERSION_MIN);
+    if is_recorded || !has_run || !partitions.is_empty() || lost.contains(&DIRECTORY_MIGRATING) {
+        return None;
+    }
+    let mut missing = Vec::new();
+    for topic in image.topics_by_name() {
+        let own = topic.partitions.iter().filter(|(_, it)| is_only_copy(it, node_id));
+        missing.extend(own.map(|(number, _)| format!("{}-{number}", topic.name)));
+    }
+    (!missing.is_empty()).then(|| {
+        format!(
+            "the data directory has no replica, but broker {node_id} had the only copy of {}. \
+             Mount its disk. If that is lost for good, start once with \
+             --lost-dirs={DIRECTORY_MIGRATING}, and these partitions begin empty",
+            some_of(&missing)
+        )
+    })
+}
+
+/// Whether the controller would elect broker `node_id`, and no other replica is known to have all
+/// committed records.
+fn is_only_copy(partition: &PartitionImage, node_id: i32) -> bool {
+    let PartitionImage { replicas, isr, elr, last_known_elr, .. } = partition;
+    let mut complete = isr.iter().chain(elr);
+    let is_trusted = complete.clone().chain(last_known_elr).any(|id| *id == node_id);
+    *replicas == [node_id] || is_trusted && complete.all(|id| *id == node_id)
+}
+
+/// The directory that has the only copy of a partition's records, if broker `node_id` has started
+/// without it. `present` are the directories that the broker has, or that the operator has given
+/// up. The replica must not begin empty, because its disk may only not be mounted.
+pub fn awaited_directory(
+    partition: &PartitionImage,
+    node_id: i32,
+    present: &[Uuid],
+) -> Option<Uuid> {
+    let at = partition.replicas.iter().position(|id| *id == node_id)?;
+    let recorded = partition.directories[at];
+    let is_missing = !ids::is_reserved(&recorded) && !present.contains(&recorded);
+    (is_missing && is_only_copy(partition, node_id)).then_some(recorded)
 }
 
 /// What the cluster has that does not keep broker `node_id` out, but does not work on it either.

@@ -89,6 +89,12 @@ pub struct Mirror {
 }
 
 impl Mirror {
+    /// Whether both reach the same addresses with the same login. A login is checked together with
+    /// its addresses, so it must not be kept when only they change.
+    pub fn has_same_source(&self, other: &Mirror) -> bool {
+        (&self.source, &self.source_config) == (&other.source, &other.source_config)
+    }
+
     /// The addresses in [`Mirror::source`], or `None` if one of them is invalid.
     pub fn source_addresses(&self) -> Option<Vec<Address>> {
         self.source.split(',').map(|address| Address::parse(address.trim())).collect()

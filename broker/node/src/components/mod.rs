@@ -569,8 +569,8 @@ impl Components {
                 let failure = ForwardFailure::Invalid(why.to_string());
                 self.forwarding_ended(cx, key, &wrapped, Err(failure));
             }
-            JobCompletion::MirrorSecurity { name, path, security } => {
-                self.mirroring.security_read(cx.reactor.now(), &name, &path, security)
+            JobCompletion::MirrorSecurity { name, mirror, security } => {
+                self.mirroring.security_read(cx.reactor.now(), &name, &mirror, security)
             }
             JobCompletion::HeapTrimmed => {}
             JobCompletion::BalancePlanned(decision, planner) => self.planned(decision, planner),
@@ -807,6 +807,9 @@ impl Components {
                 self.replication.pushing.read_done(cx, link, stream, log_key, slices);
             }
             ReadPurpose::LastBatch { log_key, .. } => self.mirroring.read_done(cx, log_key, slices),
+            ReadPurpose::Backup { log_key, from, .. } => {
+                self.tier.backups.read_done(cx, &self.coordinators, log_key, from, &slices);
+            }
             ReadPurpose::Load { incarnation, from, .. } => {
                 self.coordinators.load_read_done(cx, incarnation, from, slices);
             }
@@ -833,7 +836,9 @@ impl Components {
             ReadPurpose::Fetch { entry_ref: FetchEntry { request, .. }, .. } => {
                 self.fetches.contains(request)
             }
-            ReadPurpose::Push { .. } | ReadPurpose::LastBatch { .. } => true,
+            ReadPurpose::Push { .. }
+            | ReadPurpose::LastBatch { .. }
+            | ReadPurpose::Backup { .. } => true,
             ReadPurpose::Offsets { request, .. } => self.offsets.contains(request),
             ReadPurpose::Load { incarnation, .. } => self.coordinators.is_running(incarnation),
         }

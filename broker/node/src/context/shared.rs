@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::Thread;
 
 use ringlog_cluster::membership::handle::ClusterHandle;
-use ringlog_config::Config;
+use ringlog_config::{Config, MirrorLogins};
 use ringlog_coordinators::share::session::ShareSessions;
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::throttle::ReplicationThrottle;
+use ringlog_metadata::mirror::Mirror;
 use ringlog_metadata::placement::balance::ShardWork;
 use ringlog_metadata::quota::QuotaBuckets;
 use ringlog_metrics::ShardSnapshot;
@@ -120,18 +121,20 @@ pub struct ResourcePressure {
     pub starved_shards: AtomicUsize,
 }
 
+/// Reads the TLS and the login for the source of a mirror. It blocks.
+type ReadSecurity = fn(&MirrorLogins, &Mirror) -> Result<ListenerSecurity, String>;
+
 /// What the shards share for mirrors.
 pub struct SharedMirrors {
-    /// Reads the TLS and the login in a Kafka client's properties file. It blocks.
-    pub(crate) read_security: fn(&str) -> Result<ListenerSecurity, String>,
+    pub(crate) read_security: ReadSecurity,
     /// The thread that runs the mirrors' agents. It sleeps while the cluster has no mirror.
     pub agents: OnceLock<Thread>,
     throttles: Mutex<BTreeMap<String, Weak<ReplicationThrottle>>>,
 }
 
 impl SharedMirrors {
-    /// `read_security` reads the TLS and the login in a Kafka client's properties file.
-    pub fn new(read_security: fn(&str) -> Result<ListenerSecurity, String>) -> SharedMirrors {
+    /// The state of a node that has no mirror yet.
+    pub fn new(read_security: ReadSecurity) -> SharedMirrors {
         SharedMirrors { read_security, agents: OnceLock::new(), throttles: Mutex::default() }
     }
 

@@ -305,6 +305,7 @@ impl DiskReader {
         if let ReadPurpose::Fetch { from, .. }
         | ReadPurpose::Push { from, .. }
         | ReadPurpose::LastBatch { from, .. }
+        | ReadPurpose::Backup { from, .. }
         | ReadPurpose::Load { from, .. } = &mut read.purpose
         {
             *from = next;

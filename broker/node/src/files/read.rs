@@ -62,6 +62,8 @@ pub enum ReadPurpose {
     },
     /// The last batch of a mirror's partition, which its leader compares with the source's.
     LastBatch { log_key: LogKey, from: i64, upto: i64 },
+    /// The next piece of a log's backup in the bucket.
+    Backup { log_key: LogKey, from: i64, upto: i64 },
     /// A search by time.
     Offsets { request: OffsetLookupKey, at: usize, target: i64, from: i64, upto: i64 },
 }
@@ -76,6 +78,7 @@ impl ReadPurpose {
             | ReadPurpose::Load { from, upto, bytes_max, .. } => Some((from, upto, bytes_max)),
             // A read returns at least one batch.
             ReadPurpose::LastBatch { from, upto, .. } => Some((from, upto, 1)),
+            ReadPurpose::Backup { from, upto, .. } => Some((from, upto, READ_BYTES_MAX)),
             ReadPurpose::Offsets { .. } => None,
         }
     }

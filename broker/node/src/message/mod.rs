@@ -365,7 +365,11 @@ pub enum JobCompletion {
     /// The file with the partitions' shards was written, or not.
     PlacementSaved(io::Result<()>),
     /// The file at `path` was read, which has the TLS and the login of the mirror `name`.
-    MirrorSecurity { name: String, path: String, security: Result<ListenerSecurity, String> },
+    MirrorSecurity {
+        name: String,
+        mirror: Box<ringlog_metadata::mirror::Mirror>,
+        security: Result<ListenerSecurity, String>,
+    },
     /// The allocator has returned its free pages to the system.
     HeapTrimmed,
     /// A file operation of a log has ended. If it created a segment, the result is the open file.

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_metadata::MetadataDelta;
-use ringlog_metadata::mirror::TopicPhase;
+use ringlog_metadata::mirror::{Mirror, TopicPhase};
 use ringlog_net::resolver::ListenerSecurity;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
@@ -145,16 +145,16 @@ impl Mirroring {
         }
     }
 
-    /// A helper thread has read the file at `path`, which has the login of the mirror `name`.
+    /// A helper thread has read the login of `mirror`, whose name is `name`.
     pub fn security_read(
         &mut self,
         now: Instant,
         name: &str,
-        path: &str,
+        mirror: &Mirror,
         security: Result<ListenerSecurity, String>,
     ) {
         if let Some(source) = self.sources.get_mut(name) {
-            source.security_read(now, path, security);
+            source.security_read(now, mirror, security);
         }
     }
 

@@ -126,14 +126,13 @@ impl SourceCluster {
         }
         let new = mirror.unwrap_or(Mirror { is_paused: true, ..Mirror::default() });
         let old = std::mem::replace(&mut self.mirror, new);
-        if old.source_config != self.mirror.source_config {
+        let has_same_source = old.has_same_source(&self.mirror);
+        if !has_same_source {
             self.security =
                 self.mirror.source_config.is_none().then(|| Ok(ListenerSecurity::default()));
             self.read_security_at = Some(cx.reactor.now());
         }
-        let must_reconnect = old.source != self.mirror.source
-            || old.source_config != self.mirror.source_config
-            || old.is_paused != self.mirror.is_paused;
+        let must_reconnect = !has_same_source || old.is_paused != self.mirror.is_paused;
         for topic_partition in Vec::from_iter(self.copied.partitions.keys().copied()) {
             if must_reconnect || changed.contains(&topic_partition.topic) {
                 self.copied.unroute(topic_partition, cx.reactor.now());
@@ -265,14 +264,16 @@ impl SourceCluster {
 
     /// Has a helper thread read the file with the login, if that is due.
     fn read_security(&mut self, cx: &mut Context<'_>) {
-        if let Some(path) = self.mirror.source_config.clone()
+        if self.mirror.source_config.is_some()
             && self.read_security_at.take_if(|at| *at <= cx.reactor.now()).is_some()
         {
             let name = self.name.clone();
+            let mirror = Box::new(self.mirror.clone());
             let read = cx.shared.mirrors.read_security;
+            let logins = cx.shared.config.mirror_logins.clone();
             cx.spawn_unordered(move || {
-                let security = read(&path);
-                JobCompletion::MirrorSecurity { name, path, security }
+                let security = read(&logins, &mirror);
+                JobCompletion::MirrorSecurity { name, mirror, security }
             });
         }
     }
@@ -280,10 +281,10 @@ impl SourceCluster {
     pub fn security_read(
         &mut self,
         now: Instant,
-        path: &str,
+        mirror: &Mirror,
         security: Result<ListenerSecurity, String>,
     ) {
-        if self.mirror.source_config.as_deref() == Some(path) {
+        if self.mirror.has_same_source(mirror) {
             self.security = Some(security);
             self.read_security_at = Some(now + SECURITY_INTERVAL);
         }

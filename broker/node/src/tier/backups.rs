@@ -1,7 +1,7 @@
-//! Runs the [`BackupWriter`]s of a shard's backups: one for each of its group coordinators, and on
-//! shard 0 one for the metadata.
+//! Runs the [`BackupWriter`]s of a shard's backups: one for each of its group coordinators, one
+//! for `_schemas` if it leads that topic, and on shard 0 one for the metadata.
 //!
-//! Invariants: a shard works on one backup at a time. It only copies bounded pages of offsets, and
+//! Invariants: a shard works on one backup at a time. It only copies bounded pages, and
 //! helper threads do the encoding. A coordinator is backed up only after it has read its whole log.
 
 use std::collections::BTreeMap;
@@ -9,16 +9,21 @@ use std::sync::Arc;
 
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_ids::ShardId;
-use ringlog_metadata::MetadataImage;
-use ringlog_metadata::internal_topics::CommittedOffsets;
+use ringlog_metadata::internal_topics::{CommittedOffsets, SCHEMAS_TOPIC};
 use ringlog_metadata::topic_config::ConfigSources;
+use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_metrics::status::BackupStatus;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::backup;
 use ringlog_partition::tier::backup::{
     Backup, BackupAction, BackupDraft, BackupHeader, BackupVersion, BackupWriter,
 };
 use ringlog_partition::tier::settings::TierSettings;
+use ringlog_partition::topics::PartitionLocation;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::{ErrorCode, Uuid};
 
+use super::log_copy::{CopyProgress, LogCopy};
 use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::files::read::CoordinatorIncarnation;
@@ -30,6 +35,8 @@ enum BackupSubject {
     Metadata,
     /// The offsets of the coordinator with this key and incarnation.
     Offsets(CoordinatorIncarnation),
+    /// The topic `_schemas`, with its log and its id.
+    Schemas(LogKey, Uuid),
 }
 
 /// The backups of one shard.
@@ -38,6 +45,8 @@ pub struct StateBackups {
     writers: BTreeMap<BackupSubject, BackupWriter>,
     /// The backup whose round is under way, and the metadata at the start of that round.
     round: Option<(BackupSubject, Arc<MetadataImage>)>,
+    /// The copy of `_schemas`, while the round waits for it.
+    copy: Option<(Box<BackupDraft>, LogCopy)>,
     failures: u64,
     /// Whether the log says that the backups are failing.
     has_warned: bool,
@@ -56,9 +65,14 @@ impl StateBackups {
         let offsets = coordinators.serving_groups().map(|(incarnation, topic_partition)| {
             (BackupSubject::Offsets(incarnation), backup::offsets_key(topic_partition.index))
         });
-        for (subject, key) in metadata.into_iter().chain(offsets) {
+        for (subject, key) in metadata.into_iter().chain(offsets).chain(led_schemas(cx)) {
             let writer = before.remove(&subject).unwrap_or_else(|| BackupWriter::new(key, now_ms));
             self.writers.insert(subject, writer);
+        }
+        // The log has left this shard, so its read may never be answered.
+        let is_gone = self.round.as_ref().is_some_and(|(it, _)| !self.writers.contains_key(it));
+        if is_gone && self.copy.take().is_some() {
+            self.round = None;
         }
         self.report(cx);
         self.begin_round(cx, coordinators);
@@ -72,17 +86,15 @@ impl StateBackups {
             (None, true) => tracing::info!("the backups no longer fail"),
             _ => {}
         }
-        let oldest = |of_metadata: bool| {
-            let writers = self.writers.iter();
-            let chosen = writers.filter(|(it, _)| (**it == BackupSubject::Metadata) == of_metadata);
-            chosen.map(|(_, writer)| writer.age_ms(now_ms)).max()
-        };
-        let status = BackupStatus {
-            metadata_age_ms: oldest(true),
-            offsets_age_ms: oldest(false),
-            failures: self.failures,
-            problem,
-        };
+        let mut status = BackupStatus { failures: self.failures, problem, ..Default::default() };
+        for (subject, writer) in &self.writers {
+            let oldest = match subject {
+                BackupSubject::Metadata => &mut status.metadata_age_ms,
+                BackupSubject::Offsets(_) => &mut status.offsets_age_ms,
+                BackupSubject::Schemas(..) => &mut status.schemas_age_ms,
+            };
+            *oldest = Some(writer.age_ms(now_ms)).max(*oldest);
+        }
         cx.shared.status.lock().backups.insert(cx.metadata.shard.index(), status);
     }
 
@@ -141,7 +153,44 @@ impl StateBackups {
         }
     }
 
-    /// Has a helper thread encode the metadata, or add the offsets that follow `after` to `body`.
+    /// A read for the copy of `_schemas` has ended.
+    pub fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &Coordinators,
+        log_key: LogKey,
+        from: i64,
+        slices: &Result<Vec<Slice>, ErrorCode>,
+    ) {
+        if let Some((draft, copy)) = self.copy.take_if(|(_, copy)| copy.log_key == log_key) {
+            let progress = copy.read_done(cx, from, slices);
+            self.copied(cx, coordinators, draft, progress);
+        }
+    }
+
+    fn copied(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &Coordinators,
+        draft: Box<BackupDraft>,
+        progress: CopyProgress,
+    ) {
+        match progress {
+            CopyProgress::Reading(copy) => self.copy = Some((draft, copy)),
+            CopyProgress::Complete(body) => cx.spawn_unordered(move || {
+                JobCompletion::Backup(BackupJob::Sealed(Box::new(draft.seal(body))))
+            }),
+            CopyProgress::TooLarge => self.job_done(cx, coordinators, BackupJob::TooLarge),
+            // The backup ages, and the next round tries again.
+            CopyProgress::Failed => {
+                self.failures += 1;
+                self.round = None;
+            }
+        }
+    }
+
+    /// Has a helper thread encode the metadata, add the offsets that follow `after` to `body`, or
+    /// begins the copy of the schemas.
     fn encode(
         &mut self,
         cx: &mut Context<'_>,
@@ -152,6 +201,10 @@ impl StateBackups {
     ) {
         let (subject, image) = self.round.clone().expect("a round is under way");
         let seal = |draft: BackupDraft, body| BackupJob::Sealed(Box::new(draft.seal(body)));
+        if let BackupSubject::Schemas(log_key, _) = subject {
+            let progress = LogCopy::begin(cx, log_key);
+            return self.copied(cx, coordinators, draft, progress);
+        }
         let BackupSubject::Offsets(incarnation) = subject else {
             let ConfigSources { statics, node_id, .. } = cx.metadata.config_sources();
             let statics = statics.clone();
@@ -178,6 +231,17 @@ impl StateBackups {
     }
 }
 
+/// The backup of `_schemas` with its key, if this shard leads that topic.
+fn led_schemas(cx: &Context<'_>) -> Option<(BackupSubject, String)> {
+    let topic = cx.metadata.image.topic_named(SCHEMAS_TOPIC)?.id;
+    match cx.metadata.location(TopicPartition { topic, index: 0 })? {
+        PartitionLocation::Leader(log_key) => {
+            Some((BackupSubject::Schemas(log_key, topic), backup::schemas_key(topic)))
+        }
+        _ => None,
+    }
+}
+
 /// Describes the present state of `subject`. Returns `None` if its coordinator is gone.
 fn head_of(
     cx: &Context<'_>,
@@ -187,17 +251,23 @@ fn head_of(
 ) -> Option<BackupHeader> {
     let image = &cx.metadata.image;
     let wall_time = cx.reactor.wall_time();
-    let BackupSubject::Offsets(incarnation) = subject else {
-        return Some(BackupHeader::of_metadata(image, generation, wall_time));
+    let (topic, stamp) = match subject {
+        BackupSubject::Metadata => {
+            return Some(BackupHeader::of_metadata(image, generation, wall_time));
+        }
+        BackupSubject::Offsets(incarnation) if !coordinators.is_running(incarnation) => {
+            return None;
+        }
+        BackupSubject::Offsets(incarnation) => {
+            let partition = &cx.logs.get(incarnation.log_key)?.partition;
+            let (epoch, offset) = (partition.leader_epoch, partition.log.end_offset());
+            (partition.topic.id, BackupVersion { generation, epoch, offset })
+        }
+        // The epoch plays no part. A new leader that has lost the log must not replace the backup.
+        BackupSubject::Schemas(log_key, topic) => {
+            let offset = cx.logs.get(log_key)?.partition.high_watermark();
+            (topic, BackupVersion { generation, epoch: 0, offset })
+        }
     };
-    if !coordinators.is_running(incarnation) {
-        return None;
-    }
-    let partition = &cx.logs.get(incarnation.log_key)?.partition;
-    let stamp = BackupVersion {
-        generation,
-        epoch: partition.leader_epoch,
-        offset: partition.log.end_offset(),
-    };
-    Some(BackupHeader::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_time))
+    Some(BackupHeader::of_log(&image.cluster_id, topic, stamp, wall_time))
 }

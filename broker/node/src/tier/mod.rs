@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod downloads;
+mod log_copy;
 pub mod reads;
 pub mod replicas;
 pub mod upkeep;

@@ -2,7 +2,7 @@
 //! on it, and another restore may begin anew.
 
 use ringlog_metadata::image::Voter;
-use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
+use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use ringlog_metadata::snapshot::SnapshotId;
 use ringlog_metadata::{MetadataImage, snapshot};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
@@ -23,18 +23,30 @@ pub fn restoring_step() -> FileOperation {
 /// Whether an interrupted restore or formatting has left this directory. It must be removed before
 /// [`restore_steps`] run.
 pub fn is_left_by_restore(entry: &DataDirEntry) -> bool {
-    let number = entry.name.strip_prefix(OFFSETS_TOPIC).and_then(|rest| rest.strip_prefix('-'));
+    let is_restored = |(topic, number): (&str, &str)| {
+        [OFFSETS_TOPIC, SCHEMAS_TOPIC].contains(&topic) && number.parse::<u32>().is_ok()
+    };
     entry.is_dir
-        && (entry.name == METADATA_DIR || number.is_some_and(|it| it.parse::<u32>().is_ok()))
+        && (entry.name == METADATA_DIR || entry.name.rsplit_once('-').is_some_and(is_restored))
 }
 
-/// The steps that give the `founder` its metadata and the first `segments` of `__consumer_offsets`,
-/// by partition. The result is a single node's directory, which a controller accepts too.
+/// A partition whose records come from a backup.
+pub struct RestoredLog {
+    /// The name of its topic.
+    pub topic: &'static str,
+    /// Its number.
+    pub partition: i32,
+    /// The batches of its first segment.
+    pub bytes: Vec<u8>,
+}
+
+/// The steps that give the `founder` its metadata and its `logs`. The result is a single node's
+/// directory, which a controller accepts too.
 pub fn restore_steps(
     wall_ms: i64,
     founder: &Voter,
     seed: &MetadataImage,
-    segments: Vec<(i32, Vec<u8>)>,
+    logs: Vec<RestoredLog>,
 ) -> Vec<FileOperation> {
     let snapshot_path = format!("{METADATA_DIR}/{}", SnapshotId::of(seed).file_name());
     let mut steps = vec![
@@ -43,14 +55,13 @@ pub fn restore_steps(
         FileOperation::CreateDir(METADATA_DIR.into()),
         FileOperation::Replace(snapshot_path, snapshot::encode(seed, wall_ms)),
     ];
-    if let Some(topic) = seed.topic_named(OFFSETS_TOPIC) {
-        let mark = PartitionMetadata { topic_id: topic.id.to_string() }.render().into_bytes();
-        for (index, segment) in segments {
-            let dir = format!("{OFFSETS_TOPIC}-{index}");
-            steps.push(FileOperation::CreateDir(dir.clone()));
-            steps.push(FileOperation::Replace(format!("{dir}/{PARTITION_METADATA}"), mark.clone()));
-            steps.push(FileOperation::Replace(format!("{dir}/{:020}.log", 0), segment));
-        }
+    for RestoredLog { topic, partition, bytes } in logs {
+        let topic_id = seed.topic_named(topic).expect("a restored log has a topic").id.to_string();
+        let mark = PartitionMetadata { topic_id }.render().into_bytes();
+        let dir = format!("{topic}-{partition}");
+        steps.push(FileOperation::CreateDir(dir.clone()));
+        steps.push(FileOperation::Replace(format!("{dir}/{PARTITION_METADATA}"), mark));
+        steps.push(FileOperation::Replace(format!("{dir}/{:020}.log", 0), bytes));
     }
     let identity =
         DataDirIdentity { cluster_id: seed.cluster_id.to_string(), directory: founder.directory };

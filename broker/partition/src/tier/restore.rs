@@ -8,8 +8,11 @@
 use std::collections::BTreeMap;
 
 use ringlog_ids::WallTime;
-use ringlog_metadata::image::{QuorumImage, Voter};
-use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
+use ringlog_metadata::broker_config::HIGHEST_SCHEMA_ID;
+use ringlog_metadata::image::{QuorumImage, RESOURCE_BROKER, Voter};
+use ringlog_metadata::internal_topics::{
+    CommittedOffsets, OFFSETS_TOPIC, SCHEMAS_TOPIC, highest_schema_id,
+};
 use ringlog_metadata::{
     BrokerImage, ImageBuilder, MetadataImage, MetadataPosition, TopicImage, TopicPartition,
     bootstrap, tiering,
@@ -29,6 +32,9 @@ const EPOCHS_SKIPPED: i32 = 1000;
 /// The producer ids jump by this for each generation. That is far more than a cluster hands out
 /// between two backups, and two restores from the same backup do not get the same ids.
 const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
+/// The schema ids jump in the same way, because records may carry ids from after the backup. An id
+/// has only 31 bits, so the step is smaller.
+const SCHEMA_IDS_SKIPPED: i32 = 100_000;
 /// A batch of committed offsets ends when it has this many bytes.
 const BATCH_BYTES: usize = 64 << 10;
 
@@ -128,6 +134,9 @@ pub fn seed(
     image.brokers = new.brokers.iter().map(|id| (*id, awaited_broker(*id))).collect();
     image.controllers = BTreeMap::new();
     image.next_producer_id = old.next_producer_id.saturating_add(skipped);
+    let skipped = SCHEMA_IDS_SKIPPED.saturating_mul(new.generation.try_into().unwrap_or(i32::MAX));
+    let highest = highest_schema_id(old).saturating_add(skipped).to_string();
+    image.set_config(RESOURCE_BROKER, "", HIGHEST_SCHEMA_ID, Some(&highest));
     image.quorum = QuorumImage {
         kraft_version: Some(bootstrap::KRAFT_VERSION_MAX),
         voters: vec![new.founder.clone()],
@@ -162,8 +171,9 @@ fn partition(
     let factor = old.map_or(1, |it| it.replicas.len().saturating_sub(it.removing.len()));
     let ring = new.brokers.iter().copied().cycle().skip(number % new.brokers.len());
     let mut replicas: Vec<i32> = ring.take(factor.clamp(1, new.brokers.len())).collect();
-    // Only the founder has the committed offsets.
-    let leader = if &*topic.name == OFFSETS_TOPIC { new.founder.id } else { replicas[0] };
+    // Only the founder has the committed offsets and the schemas.
+    let has_backup = [OFFSETS_TOPIC, SCHEMAS_TOPIC].contains(&&*topic.name);
+    let leader = if has_backup { new.founder.id } else { replicas[0] };
     if !replicas.contains(&leader) {
         replicas.pop();
         replicas.push(leader);

@@ -87,7 +87,8 @@ impl<'a> RequestHandler<'a> {
             refuse!(NotPermitted, "In the mode IMPORT, a new schema needs an id.");
         }
         let known_id = self.versions.ids_of(&schema).next();
-        let Some(id) = known_id.or(self.registry.highest_id.0.checked_add(1).map(SchemaId)) else {
+        let taken = self.registry.highest_id.max(self.registry.reserved_id);
+        let Some(id) = known_id.or(taken.0.checked_add(1).map(SchemaId)) else {
             refuse!(NotPermitted, "The highest possible id is taken.");
         };
         let version = self.next_version(subject)?;

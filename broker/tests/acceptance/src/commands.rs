@@ -286,7 +286,10 @@ impl Suite<'_> {
         let by_date = format!("--to-datetime {}", date.trim());
         for target in ["--to-earliest", "--to-latest", "--to-offset 40", "--shift-by -5", &by_date]
         {
-            let plan = self.ours(&format!("group reset --group late {target}"))?;
+            // Without --yes, the command prints its plan and fails.
+            let mut preview =
+                self.our_command(&format!("group reset --group late {target} --json"));
+            let plan: Value = serde_json::from_slice(&preview.output()?.stdout)?;
             let ours = items(&plan["partitions"])
                 .map(|it| fields(it, &["topic", "partition", "new_offset"]));
             let flags = format!("--reset-offsets --group late --all-topics --dry-run {target}");

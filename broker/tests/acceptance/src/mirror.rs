@@ -91,7 +91,13 @@ impl<'a> Tools<'a> {
     /// Starts three nodes of Ringlog, which are their own controllers.
     fn start_cluster(&self) -> Result<Cluster<'a>, Failure> {
         let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
-        Cluster::start(self.workspace, &topology, Options::default())
+        Cluster::start(self.workspace, &topology, self.target_options()?)
+    }
+
+    /// The options of Ringlog nodes that may log in at a [`source::Source`].
+    fn target_options(&self) -> Result<Options, Failure> {
+        let file = source::login_file(self.workspace)?;
+        Ok(Options { flags: vec![format!("--mirror-configs={file}")], ..Options::default() })
     }
 
     fn ringlog_command(&self, at: &str, line: &str) -> Command {

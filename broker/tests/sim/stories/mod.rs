@@ -57,6 +57,7 @@ use controller::{Controller, OwnController};
 use ringlog_console::health::BrokerSnapshot;
 use ringlog_metadata::{ImageBuilder, MetadataImage, PartitionImage};
 use ringlog_metrics::report;
+use ringlog_metrics::text::SeriesNames;
 use ringlog_shard::sim::{self, Crash};
 use ringlog_simulation::seeds;
 use ringlog_wire::Uuid;
@@ -307,7 +308,7 @@ impl Story {
             findings: Default::default(),
             status,
         };
-        let page = report::page(&snapshots, &info);
+        let page = report::page(&snapshots, &info, SeriesNames::Shown);
         let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("there is no metric {name}"))
     }

@@ -20,7 +20,7 @@ use ringlog_wire::api::list_offsets::{
 
 use super::direct::reassign;
 use super::moves::SHOWN_MAX;
-use crate::output::{is_confirmed, say};
+use crate::output::{confirm, say};
 use crate::table;
 
 /// The end of one replica's log.
@@ -51,9 +51,7 @@ pub fn force_leaders(bootstrap: &BootstrapServers, is_yes: bool) -> Result<()> {
         }
         let question =
             "Records that are only on stopped brokers will be lost. Elect these leaders?";
-        if !is_confirmed(question, is_yes) {
-            return Ok(());
-        }
+        confirm(question, is_yes)?;
         elected = elect(&mut BrokerClient::connect(bootstrap)?, &choices)?;
         say(&format!("{elected} of them have a leader now."));
     }
@@ -61,7 +59,7 @@ pub fn force_leaders(bootstrap: &BootstrapServers, is_yes: bool) -> Result<()> {
         0 => Ok(()),
         left => Err(Error::refused(format!(
             "{} no running replica. Start the stopped brokers. If the records are lost for good, \
-             delete the topics, or start those brokers with empty directories",
+             delete the topics, or start those brokers with empty directories and --lost-dirs",
             counted(left, "partition has", "partitions have")
         ))),
     }

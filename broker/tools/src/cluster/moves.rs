@@ -22,7 +22,7 @@ use ringlog_wire::api::unregister_controller::{self, UnregisterControllerRequest
 
 use super::direct::{self, POLL, await_view, check_at_rest};
 use super::usage;
-use crate::output::{is_confirmed, numbers, say, size};
+use crate::output::{confirm, numbers, say, size};
 use crate::table;
 
 /// How many moves of a plan are listed.
@@ -42,8 +42,6 @@ pub struct MoveArgs {
 /// How a plan has ended for the command.
 #[derive(PartialEq, Eq)]
 enum BalancingOutcome {
-    /// The user did not agree.
-    Declined,
     /// All goals are met.
     Complete,
     /// The plan is carried out, but the command does not know that the racks and disks are fine.
@@ -73,7 +71,6 @@ pub fn balance(
         }
     }
     match run(bootstrap, &view, BalancingTask::Balance { replicas, min_isr }, args)? {
-        BalancingOutcome::Declined => {}
         BalancingOutcome::Complete => say("The cluster is balanced."),
         BalancingOutcome::CarriedOut => say("The plan is carried out."),
     }
@@ -94,16 +91,15 @@ pub fn decommission(bootstrap: &BootstrapServers, id: i32, args: &MoveArgs) -> R
             // The controller may be about to fill a broker that has just joined.
             direct::remove_defaults(bootstrap, &[balance::PENDING])?;
         }
-    } else if run(bootstrap, &view, BalancingTask::Decommission(id), args)?
-        == BalancingOutcome::Declined
-    {
-        return Ok(());
+    } else {
+        run(bootstrap, &view, BalancingTask::Decommission(id), args)?;
     }
     if await_view(bootstrap, is_gone)?.running().any(|it| it.broker_id == id) {
         say(&format!(
             "Broker {id} has no replicas. Stop it, and run this command again to remove it."
         ));
-    } else if is_confirmed(&format!("Remove node {id} from the cluster?"), args.yes) {
+    } else {
+        confirm(&format!("Remove node {id} from the cluster?"), args.yes)?;
         remove(bootstrap, id)?;
         say(&format!(
             "Node {id} is removed. Take it out of --voters on the other nodes, if it is listed \
@@ -165,9 +161,7 @@ fn run(
     let status = read_plan(&mut BrokerClient::connect(bootstrap)?)?;
     if status.takes_plans && status.task == Some(task.to_string()) {
         say("The controller is already carrying out this plan.");
-        if !is_confirmed(&format!("Go on at {} per second?", args.throttle), args.yes) {
-            return Ok(BalancingOutcome::Declined);
-        }
+        confirm(&format!("Go on at {} per second?", args.throttle), args.yes)?;
         return ask_and_watch(bootstrap, job).map(|()| BalancingOutcome::CarriedOut);
     }
     check_at_rest(&mut BrokerClient::connect(bootstrap)?)?;
@@ -177,9 +171,7 @@ fn run(
         usage::check_receivers(bootstrap, view, &round)?;
     }
     show(view, &round, task, args);
-    if !is_confirmed("Carry it out?", args.yes) {
-        return Ok(BalancingOutcome::Declined);
-    }
+    confirm("Carry it out?", args.yes)?;
     // The controller or another operator may have begun moves in the meantime.
     check_at_rest(&mut BrokerClient::connect(bootstrap)?)?;
     let meets_goals = round.uneven_partitions == 0 && round.crowded_brokers.is_empty();

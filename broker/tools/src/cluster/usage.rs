@@ -46,7 +46,8 @@ pub fn plan(
     if let Some(lost) = leaderless.find(|it| task.demands_copy(&it.topic, &it.replicas)) {
         return Err(Error::refused(format!(
             "{} has no leader, so it cannot be copied. Start its brokers first. If its records \
-             are lost for good, delete the topic, or start its node with an empty directory",
+             are lost for good, delete the topic, or start its node with an empty directory and \
+             --lost-dirs",
             lost.name()
         )));
     }

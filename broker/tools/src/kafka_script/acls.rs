@@ -78,7 +78,7 @@ impl AclsArgs {
             producer: self.producer,
             consumer: self.consumer,
             resources,
-            resource_pattern_type: self.resource_pattern_type,
+            resource_pattern_type: Some(self.resource_pattern_type),
         };
         let denied = AclSelection {
             allow_principal: Vec::new(),
@@ -128,6 +128,7 @@ pub fn run(args: &AclsArgs, out: &mut String) -> Result<()> {
     let filters = args.filters()?;
     let mut admin = args.server.admin()?;
     let mut added = BTreeSet::new();
+    filters.iter().try_for_each(acl::check_can_match)?;
     let done = admin.with_any(|client| acl::add(client, filters.clone(), &mut added));
     print("Adding", &Vec::from_iter(added), out);
     done

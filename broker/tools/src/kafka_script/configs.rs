@@ -230,7 +230,7 @@ fn alter_quotas_or_passwords(
         passwords.iter().try_for_each(|it| admin.with_any(|client| user::alter(client, it.clone())))
     } else if passwords.is_empty() {
         let entity = quota_entity(entity);
-        admin.with_any(|client| quota::alter(client, &entity, quotas.clone(), &mut String::new()))
+        admin.with_any(|client| quota::alter(client, &entity, quotas.clone()))
     } else {
         Err(Error::invalid("one call cannot change both passwords and quotas"))
     }

@@ -47,7 +47,8 @@ impl ServerArgs {
     pub fn properties(&self, overrides: &[String]) -> Result<ClientProperties> {
         let mut bytes = Vec::new();
         if let Some(path) = &self.command_config {
-            bytes = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+            let file = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+            bytes = ringlog_wire::text::unmarked(&file);
         }
         // The empty line ends a last line that has a backslash.
         bytes.extend(b"\n\n");

@@ -119,12 +119,21 @@ impl ConsumerSettings {
             }
         };
         let isolation = args.isolation_level.clone().or(properties.take("isolation.level"));
+        let read_committed = match isolation.map(|level| level.to_lowercase()).as_deref() {
+            Some("read_committed") => true,
+            Some("read_uncommitted") | None => false,
+            Some(_) => {
+                let why = "isolation.level must be read_committed or read_uncommitted";
+                return Err(Error::invalid(why));
+            }
+        };
         let commits = properties.take("enable.auto.commit");
         Ok(ConsumerSettings {
             group,
-            commits: commits.is_none_or(|text| !text.eq_ignore_ascii_case("false")),
+            commits: commits
+                .map_or(Ok(true), |text| super::parse_bool("enable.auto.commit", &text))?,
             start: args.offset.unwrap_or(start),
-            read_committed: isolation.as_deref() == Some("read_committed"),
+            read_committed,
         })
     }
 }

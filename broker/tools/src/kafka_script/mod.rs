@@ -23,6 +23,12 @@ use ringlog_config::Config;
 
 use self::connect::ServerArgs;
 
+/// Reads the value of a property that is true or false.
+fn parse_bool(name: &str, value: &str) -> Result<bool> {
+    let parsed = value.trim().to_lowercase().parse();
+    parsed.map_err(|_| Error::invalid(format!("{name} must be true or false")))
+}
+
 /// The arguments of `ringlog kafka-script`.
 #[derive(Args, Clone, Debug)]
 pub struct KafkaScriptArgs {

@@ -1,12 +1,14 @@
 //! `kafka-console-producer`.
 
-use std::io::BufRead;
+use std::io::{self, BufRead};
 
 use clap::Args;
 use ringlog_client::{Error, Producer, Result};
+use ringlog_wire::text;
 
 use super::connect::ServerArgs;
-use crate::produce::{self, Codec};
+use super::parse_bool;
+use crate::produce::{self, Codec, InputLine};
 
 /// The flags of `kafka-console-producer`.
 #[derive(Args)]
@@ -40,7 +42,7 @@ impl ProducerArgs {
         let mut separator = "\t";
         for property in &self.reader_property {
             match property.split_once('=') {
-                Some(("parse.key", value)) => has_keys = value.trim().eq_ignore_ascii_case("true"),
+                Some(("parse.key", value)) => has_keys = parse_bool("parse.key", value)?,
                 Some(("key.separator", value)) if !value.is_empty() => separator = value,
                 _ => return Err(Error::invalid(format!("Ringlog does not have {property:?}"))),
             }
@@ -55,10 +57,8 @@ pub fn run(args: &ProducerArgs) -> Result<()> {
     let admin = &mut args.server.admin()?;
     let mut producer = Producer::open(admin, &args.topic, args.compression_codec.into(), true)?;
     let read = |input: &mut dyn BufRead| {
-        let Some(mut line) = produce::read_line(input, false)? else { return Ok(None) };
-        // Java also removes the line breaks of Windows.
-        line.pop_if(|last| *last == b'\r');
-        produce::split_line(line, separator).map(Some)
+        let Some(line) = produce::read_line(input, false)? else { return Ok(InputLine::End) };
+        produce::split_line(line, separator)
     };
-    produce::write(admin, &mut producer, read, |_| {})
+    produce::write(admin, &mut producer, text::reader(io::stdin()), read, |_| {})
 }

@@ -8,6 +8,8 @@ use ringlog_client::{
 };
 use ringlog_wire::ErrorCode;
 
+use ringlog_metadata::internal_topics::dependents_of;
+
 use super::connect::ServerArgs;
 use crate::output::{each, printable};
 use crate::settings::pairs;
@@ -129,6 +131,16 @@ pub fn run(args: &TopicsArgs, out: &mut String) -> Result<()> {
     } else if args.describe {
         each(&names, |name| describe(admin, args, name, out))
     } else if args.delete {
+        // A pattern such as `.*` is meant for the topics of applications.
+        let is_caught = |name: &&String| args.topic.as_ref() != Some(*name);
+        for name in names.iter().filter(is_caught) {
+            if let Some(dependents) = dependents_of(name) {
+                return Err(Error::refused(format!(
+                    "the pattern matches {name}, which holds {dependents}. Nothing was deleted. \
+                     Narrow the pattern, and name that topic by itself if you mean it"
+                )));
+            }
+        }
         each(&names, |name| admin.delete_topic(name))
     } else {
         let total = args.partitions.expect("clap demands --partitions for --alter");

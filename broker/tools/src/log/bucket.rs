@@ -53,6 +53,9 @@ pub fn run(out: &mut ReportWriter, store: &dyn BucketStore) -> io::Result<()> {
     for index in contents::offset_backups(store).map_err(failed)? {
         check.backup(&backup::offsets_key(index), Backup::offsets);
     }
+    for name in contents::names(store, backup::SCHEMAS_PREFIX.into()).map_err(failed)? {
+        check.backup(&format!("{}{name}", backup::SCHEMAS_PREFIX), |_| Some(()));
+    }
     let mut partitions = BTreeSet::from_iter(image.iter().flat_map(restored_partitions));
     for topic in topics {
         partitions.extend(contents::partitions(store, topic).map_err(failed)?);

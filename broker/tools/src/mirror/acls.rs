@@ -2,13 +2,15 @@
 //! So a source never decides by itself who may do what in this cluster.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use ringlog_client::{Admin, BrokerClient, Error, ErrorKind, Result, counted};
+use ringlog_config::MirrorLogins;
 use ringlog_mirror::status::MirrorStatus;
 use ringlog_mirror::{cluster, source};
 
 use crate::acl::{self, Acl};
-use crate::output::{is_confirmed, say};
+use crate::output::{confirm, say};
 
 /// Whether an ACL of the source concerns a mirror's applications. The rights on the cluster itself
 /// stay behind. An ACL that denies is copied like one that allows.
@@ -30,7 +32,9 @@ pub(super) fn copy(
     let status = cluster::status(admin, name)?;
     let mut mirror = status.mirror.clone();
     mirror.source_config = source_config.map(String::from).or(mirror.source_config);
-    let client = BrokerClient::connect(&source::bootstrap(&mirror)?);
+    // The file's own addresses keep the cluster from sending this user's login elsewhere.
+    let logins = MirrorLogins(mirror.source_config.iter().map(PathBuf::from).collect());
+    let client = BrokerClient::connect(&source::bootstrap(&logins, &mirror)?);
     let of_source =
         client.and_then(|mut client| Acl::all(&mut client)).map_err(|error| match error.kind {
             ErrorKind::NotAuthorized => Error {
@@ -51,11 +55,10 @@ pub(super) fn copy(
     missing.sort_by_key(|acl| acl.permission != "deny");
     say(acl::table(missing.iter().cloned()).trim_end());
     say("A principal gets these rights here if it has the same name. Passwords are not copied.");
-    if is_confirmed("Add these ACLs?", is_yes) {
-        for acl in &missing {
-            admin.with_any(|client| acl.add(client))?;
-        }
-        say(&format!("added {}", counted(missing.len(), "ACL", "ACLs")));
+    confirm("Add these ACLs?", is_yes)?;
+    for acl in &missing {
+        admin.with_any(|client| acl.add(client))?;
     }
+    say(&format!("added {}", counted(missing.len(), "ACL", "ACLs")));
     Ok(())
 }

@@ -14,7 +14,7 @@ use ringlog_mirror::status::MirrorStatus;
 use ringlog_mirror::{cluster, source};
 
 use crate::connect::ConnectArgs;
-use crate::output::{is_confirmed, printable, say};
+use crate::output::{confirm, printable, say};
 
 /// How often a command that waits asks for the status.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -115,8 +115,8 @@ struct OptionArgs {
     /// The same for the groups whose offsets are copied [default: .*]
     #[arg(long, value_name = "REGEX")]
     groups: Option<String>,
-    /// A Kafka client's properties file with the TLS and the login for the source. Every broker
-    /// reads it at this path
+    /// A Kafka client's properties file with the TLS and the login for the source, and with the
+    /// source's addresses in bootstrap.servers. Every broker must list it in --mirror-configs
     #[arg(long, value_name = "FILE")]
     source_config: Option<String>,
     /// The replicas of each new topic [default: the brokers' default.replication.factor]
@@ -169,7 +169,11 @@ pub fn run(args: &MirrorArgs) -> Result<()> {
             create(admin, name, options, bootstrap.timeout())
         }
         MirrorCommand::Alter { name, options } => {
-            change(admin, name, &MirrorChange::Alter(options.checked()?), "changed")
+            let options = options.checked()?;
+            if options == MirrorOptions::default() {
+                return Err(Error::invalid("nothing to alter: give an option, such as --topics"));
+            }
+            change(admin, name, &MirrorChange::Alter(options), "changed")
         }
         MirrorCommand::List { json } => show::list(admin, *json),
         MirrorCommand::Status { name, wait, json } => show::status(admin, name, *wait, *json),
@@ -225,9 +229,7 @@ fn delete(admin: &mut Admin, name: &str, with_topics: bool, is_yes: bool) -> Res
             "These topics are deleted here, and stay in the source: {}",
             copies.join(", ")
         ));
-        if !is_confirmed("Delete them?", is_yes) {
-            return Ok(());
-        }
+        confirm("Delete them?", is_yes)?;
     }
     change(admin, name, &MirrorChange::Delete { with_topics }, "deleted")
 }

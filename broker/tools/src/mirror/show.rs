@@ -76,7 +76,12 @@ pub(super) fn list(admin: &mut Admin, is_json: bool) -> Result<()> {
 
 pub(super) fn status(admin: &mut Admin, name: &str, waits: bool, is_json: bool) -> Result<()> {
     let status = if waits { await_first_copy(admin, name)? } else { cluster::status(admin, name)? };
-    let problems = status.problems();
+    let mut problems = status.problems();
+    if waits && status.summary().state == CopyState::Paused {
+        problems.push("the mirror is paused, so it cannot catch up. Resume it".into());
+    } else if waits && status.topics.is_empty() {
+        problems.push("the mirror has no topic. Check --topics, and the login's rights".into());
+    }
     if is_json {
         let mut json =
             serde_json::to_value(status.overview()).expect("its maps have strings as keys");

@@ -9,7 +9,7 @@ use ringlog_mirror::status::MirrorStatus;
 use ringlog_mirror::{cluster, source};
 
 use super::{ChosenTopics, POLL_INTERVAL, show, unpromoted};
-use crate::output::{is_confirmed, printable, say};
+use crate::output::{confirm, printable, say};
 
 /// For how long a command that waits goes on while the cluster does not answer.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -66,9 +66,7 @@ pub(super) fn promote(admin: &mut Admin, chosen: &ChosenTopics) -> Result<()> {
         say("These topics become writable here once the source stands still and nothing is \
              missing.\nStop their producers first, and then their consumers. Ringlog cannot keep \
              them from the source,\nso take the right Write away there.");
-        if !is_confirmed("Promote them?", chosen.yes) {
-            return Ok(());
-        }
+        confirm("Promote them?", chosen.yes)?;
         cluster::alter(admin, &chosen.name, &MirrorChange::Promote(choice.for_change()))?;
         let name = &chosen.name;
         say(&format!(
@@ -97,9 +95,7 @@ pub(super) fn fail_over(admin: &mut Admin, chosen: &ChosenTopics) -> Result<()> 
                 ));
             }
         }
-        if !is_confirmed("Fail over?", chosen.yes) {
-            return Ok(());
-        }
+        confirm("Fail over?", chosen.yes)?;
         cluster::alter(admin, &chosen.name, &MirrorChange::Failover(choice.for_change()))?;
     }
     await_promotion(admin, &choice)
@@ -180,9 +176,8 @@ pub(super) fn skip_lost(admin: &mut Admin, chosen: &ChosenTopics) -> Result<()> 
     }
     say("Where the source no longer has a partition's next records, the partition goes on after \
          them.\nIts older records are deleted here, and the source may not have them either.");
-    if is_confirmed("Skip the lost records?", chosen.yes) {
-        cluster::alter(admin, &chosen.name, &MirrorChange::SkipLost(choice.names))?;
-        say(&format!("`ringlog mirror status {}` shows when the partitions go on", chosen.name));
-    }
+    confirm("Skip the lost records?", chosen.yes)?;
+    cluster::alter(admin, &chosen.name, &MirrorChange::SkipLost(choice.names))?;
+    say(&format!("`ringlog mirror status {}` shows when the partitions go on", chosen.name));
     Ok(())
 }

@@ -7,6 +7,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use aws_lc_rs::digest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
@@ -30,6 +31,13 @@ use super::{refusal, tls};
 pub const CLUSTER_ID_PATH: &str = "/cluster-id";
 /// The longest answer in bytes. The built-in registry sends no longer one.
 const RESPONSE_BYTES_MAX: u64 = 32 << 20;
+
+/// What [`CLUSTER_ID_PATH`] tells a stranger. A client that knows the id can recognise its cluster
+/// by this before it sends a password, and nobody else learns the id.
+pub fn cluster_fingerprint(cluster_id: &str) -> String {
+    let digest = digest::digest(&digest::SHA256, cluster_id.as_bytes());
+    format!("sha256:{}", STANDARD.encode(digest))
+}
 
 pub(super) struct RegistryEndpoint {
     /// The address, without a login and without a slash at its end.
@@ -87,6 +95,7 @@ impl RegistryEndpoint {
         // Behind a tunnel or a container's mapped ports, this port may be that of something else.
         match anonymous.send(&Method::GET, CLUSTER_ID_PATH, None) {
             Ok(id) if id.trim() == cluster.cluster_id => {}
+            Ok(told) if told.trim() == cluster_fingerprint(&cluster.cluster_id) => {}
             Ok(_) => return Err(needs_address(&format!("{url} belongs to another cluster"))),
             Err(error) if bound.ip().is_loopback() && !is_local(host) => {
                 let advice = format!("change the broker's --http-listen {bound}, which is local");

@@ -20,7 +20,7 @@ use ringlog_schemas::{SchemaName, SchemaSource, SourceError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub use self::endpoint::CLUSTER_ID_PATH;
+pub use self::endpoint::{CLUSTER_ID_PATH, cluster_fingerprint};
 pub use self::rest::RestClient;
 
 /// How long a message waits for its schema. A decoder remembers a failure for longer than this.
@@ -153,6 +153,7 @@ fn source_error(error: Error) -> SourceError {
         ErrorKind::NotAuthorized
         | ErrorKind::InvalidInput
         | ErrorKind::Refused
+        | ErrorKind::NotConfirmed
         | ErrorKind::Other => SourceError::Refused(why),
     }
 }

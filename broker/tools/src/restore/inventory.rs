@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, anyhow, bail};
 use ringlog_bucket::{BucketStore, ask, contents};
-use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
+use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_partition::tier::backup::{Backup, BackupHeader, METADATA_KEY};
 use ringlog_partition::tier::bucket::{
@@ -52,6 +52,8 @@ pub(super) struct BucketContents {
     pub defaults: BTreeMap<String, String>,
     pub remote_logs: RemoteLogs,
     pub offsets: Vec<FoundOffsets>,
+    /// The backup of the topic `_schemas`.
+    pub schemas: Option<Backup>,
     /// The tiered partitions of the backup that had neither a manifest nor a segment.
     pub absent: Vec<TopicPartition>,
     /// The folders of the restored partitions' [`contents::segments_beyond`].
@@ -111,7 +113,11 @@ impl BucketScan<'_> {
             let key = backup::offsets_key(*index);
             self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, &seed, &remote_logs))
         })?;
+        let key = seed.topic_named(SCHEMAS_TOPIC).map(|topic| backup::schemas_key(topic.id));
+        let schemas = key.map(|key| self.update(&key, |bytes| self.schemas(&key, bytes)));
+        let schemas = schemas.transpose()?.flatten();
         Ok(BucketContents {
+            schemas,
             metadata,
             old,
             seed,
@@ -160,6 +166,17 @@ impl BucketScan<'_> {
         let image = backup.image().with_context(|| format!("`{METADATA_KEY}`"))?;
         let fenced = restore::fence_backup(backup.head.clone(), backup.body, self.new.generation);
         Ok(((backup.head, image), Some(fenced.encode())))
+    }
+
+    fn schemas(&self, key: &str, bytes: Option<&[u8]>) -> Update<Option<Backup>> {
+        let Some(bytes) = bytes else { return Ok((None, None)) };
+        let damaged =
+            || format!("{}. Otherwise delete it, which gives up the schemas", unreadable(key));
+        let backup = Backup::decode(bytes).with_context(damaged)?;
+        self.check_generation(backup.head.stamp.generation)?;
+        let fenced = restore::fence_backup(backup.head, backup.body, self.new.generation);
+        let bytes = fenced.encode();
+        Ok((Some(fenced), Some(bytes)))
     }
 
     fn partition(

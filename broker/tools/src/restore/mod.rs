@@ -5,7 +5,8 @@
 //! 1. Read the bucket, and refuse whatever would fail later. Without `--yes`, that is all.
 //! 2. Mark the data directory, so that no node starts on it.
 //! 3. Write the object `cluster`, and then fence each backup and each manifest (`inventory`).
-//! 4. Write the metadata and the committed offsets into the data directory, and remove the mark.
+//! 4. Write the metadata, the committed offsets and the schemas into the data directory, and remove
+//!    the mark.
 //!
 //! Invariant: a restore deletes nothing in the bucket, and each attempt takes a new generation. So
 //! it may be interrupted at any point and repeated.
@@ -16,16 +17,18 @@ mod report;
 use std::fmt::Display;
 
 use anyhow::{Context, anyhow, bail};
+use clap::Args;
 use ringlog_bucket::BucketStore;
 use ringlog_config::Config;
 use ringlog_config::cluster::ControllerConfig;
 use ringlog_ids::WallTime;
 use ringlog_metadata::bootstrap;
 use ringlog_metadata::cluster::admission;
-use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
+use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{
     DataDirEntry, DataDirError, DataDirIdentity, DataDirKind, DataDirUser, FileOperation,
+    RestoredLog,
 };
 use ringlog_partition::tier::bucket::{BucketError, BucketRequest, ObjectVersion, PutCondition};
 use ringlog_partition::tier::manifest;
@@ -39,16 +42,31 @@ use self::inventory::{BucketContents, BucketScan, RestoreMode};
 /// Performs one step in the data directory, in the same way as a node does.
 pub type CarryOut = fn(&DataDir, &FileOperation) -> std::io::Result<()>;
 
-/// Restores the cluster of the bucket in `config` into this node's data directory, if
-/// `is_confirmed`. `brokers` are the ids that get replicas, by default those of the voters. Returns
-/// what to tell the operator.
+/// The options of `ringlog restore`, beside those of the node.
+#[derive(Args, Clone, Debug)]
+pub struct RestoreArgs {
+    /// Really do it, and fence the old cluster. Without this flag, the command only shows what it
+    /// would restore and what is lost
+    #[arg(long)]
+    pub yes: bool,
+    /// Go on although objects are missing from the bucket, or would be deleted. The command names
+    /// them
+    #[arg(long)]
+    accept_damage: bool,
+    /// The node ids of the brokers that get the replicas [default: the ids of the voters]
+    #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    brokers: Vec<i32>,
+}
+
+/// Restores the cluster of the bucket in `config` into this node's data directory, if the operator
+/// has given `--yes`. Returns what to tell the operator.
 ///
 /// # Errors
 /// What is in the way, and what to do about it.
 pub fn run(
     config: &Config,
-    brokers: &[i32],
-    is_confirmed: bool,
+    args: &RestoreArgs,
     wall_ms: i64,
     mut random_uuid: fn() -> Uuid,
     carry_out: CarryOut,
@@ -67,7 +85,7 @@ pub fn run(
             .checked_add(1)
             .context("the bucket's generation is too high")?,
         founder: bootstrap::voter(config.node_id, directory, &controller.listener, &host, port),
-        brokers: choose_brokers(config, controller, brokers)?,
+        brokers: choose_brokers(config, controller, &args.brokers)?,
     };
     let inventory = |mode| BucketScan { store, new: &new, statics: &config.statics, mode }.run();
     let found = inventory(RestoreMode::Read)?;
@@ -79,15 +97,23 @@ pub fn run(
                    another id, or none";
         bail!("--cluster-id {} {why}. Nothing was changed", new.cluster_id);
     }
-    if !is_confirmed {
+    if !args.yes {
         return Ok(format!(
-            "{}\nNothing was changed. With --yes, a new cluster takes the bucket over, and cluster \
-             {} can never use it again.\n",
+            "{}\nWith --yes, a new cluster takes the bucket over, and cluster {} can never use it \
+             again.\n",
             report::render(&found, &new, wall_ms),
             owner.cluster_id
         ));
     }
-    for loss in report::avoidable_losses(&found) {
+    let losses = report::avoidable_losses(&found);
+    if !losses.is_empty() && !args.accept_damage {
+        bail!(
+            "the bucket is damaged, and a restore would lose this:\n{}\nNothing was changed. To \
+             accept that, add --accept-damage",
+            losses.join("\n")
+        );
+    }
+    for loss in losses {
         tracing::warn!("this restore loses data. {loss}");
     }
     let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
@@ -192,15 +218,22 @@ fn begin(data: &DataDir, carry_out: CarryOut) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The steps that write the metadata and the committed offsets, and then remove the mark.
+/// The steps that write the metadata, the committed offsets and the schemas, and then remove the
+/// mark.
 fn final_steps(found: &BucketContents, new: &NewCluster, wall_ms: i64) -> Vec<FileOperation> {
     let topic = found.seed.topic_named(OFFSETS_TOPIC);
     let filled = found.offsets.iter().filter(|it| !it.entries.is_empty());
     let segments = filled.filter_map(|it| {
         let leader_epoch = topic?.partitions.get(&it.index)?.leader_epoch;
-        Some((it.index, offsets_segment(&it.entries, leader_epoch, WallTime::from_millis(wall_ms))))
+        let bytes = offsets_segment(&it.entries, leader_epoch, WallTime::from_millis(wall_ms));
+        Some(RestoredLog { topic: OFFSETS_TOPIC, partition: it.index, bytes })
     });
-    datadir::restore_steps(wall_ms, &new.founder, &found.seed, segments.collect())
+    let schemas = found.schemas.iter().map(|backup| RestoredLog {
+        topic: SCHEMAS_TOPIC,
+        partition: 0,
+        bytes: backup.body.clone(),
+    });
+    datadir::restore_steps(wall_ms, &new.founder, &found.seed, segments.chain(schemas).collect())
 }
 
 fn read_owner(store: &dyn BucketStore) -> anyhow::Result<(BucketOwner, ObjectVersion)> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_metadata::internal_topics::{CoordinatorKind, OFFSETS_TOPIC};
+use ringlog_metadata::internal_topics::{CoordinatorKind, OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use ringlog_metadata::{TopicImage, TopicPartition};
 use ringlog_partition::tier::backup::settings;
 use ringlog_partition::tier::restore::{NewCluster, RemoteLog, is_restored};
@@ -31,6 +31,10 @@ pub(super) fn render(found: &BucketContents, new: &NewCluster, wall_ms: i64) -> 
         groups.len(),
         numbers(&new.brokers),
     );
+    if let Some(schemas) = &found.schemas {
+        let taken = moment(schemas.head.taken_ms, wall_ms);
+        out = format!("{}\nBackup of the schemas: {taken}\n\n", out.trim_end());
+    }
     out += &table::render(&["TOPIC", "PARTITION", "START", "END", "LAST RECORD"], &rows(found));
     if !found.defaults.is_empty() {
         out += "\nThe new cluster gets these dynamic defaults, so that it keeps the restored \
@@ -40,7 +44,7 @@ pub(super) fn render(found: &BucketContents, new: &NewCluster, wall_ms: i64) -> 
     out += "\nWhat is lost:\n";
     let always = [
         "The records of each partition from its END on. New records get their offsets.",
-        "Changes of the metadata and commits of offsets that came after their backups.",
+        "Changes of the metadata, commits of offsets and schemas that came after their backups.",
         "The atomicity of the last transactions: they may be in some of their partitions only.",
         "The last deletions of records, if they had not reached the bucket. Those records return.",
     ];
@@ -136,7 +140,8 @@ fn losses(found: &BucketContents, new: &NewCluster) -> Vec<String> {
         let names = Vec::from_iter(names).join(", ");
         lines.extend((!names.is_empty()).then(|| format!("{text}: {names}.")));
     };
-    let untiered = topics(found).filter(|it| !is_restored(seed, it.id));
+    let has_backup = |topic: &TopicImage| &*topic.name == SCHEMAS_TOPIC && found.schemas.is_some();
+    let untiered = topics(found).filter(|it| !is_restored(seed, it.id) && !has_backup(it));
     let text = "All records of the topics that are compacted or not tiered, which come back empty";
     list(text, untiered.map(|it| it.name.to_string()).collect());
     let unreadable = remote_logs.iter().filter(|(_, it)| **it == RemoteLog::Unreadable);

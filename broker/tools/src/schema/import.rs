@@ -235,9 +235,10 @@ fn set_mode(registry: &RestClient, subject: Option<&str>, mode: RegistryMode) ->
     registry.put(&format!("{}?force=true", path("mode", subject)), &json!({ "mode": mode }))
 }
 
-/// The mode to go back to. IMPORT is what an interrupted run has left.
+/// The mode to go back to. IMPORT is what an interrupted run has left. The old registry may still
+/// be giving out ids then, so this one must not begin to.
 fn after_import(before: RegistryMode) -> RegistryMode {
-    if before == RegistryMode::Import { RegistryMode::ReadWrite } else { before }
+    if before == RegistryMode::Import { RegistryMode::ReadOnly } else { before }
 }
 
 pub(super) fn run(source: &RestClient, target: &RestClient, is_dry_run: bool) -> Result<()> {
@@ -262,6 +263,12 @@ pub(super) fn run(source: &RestClient, target: &RestClient, is_dry_run: bool) ->
                           with `ringlog schema mode --set readwrite`";
             Error { message: format!("{error}\n{advice}"), ..error }
         })?;
+        if mode == RegistryMode::Import {
+            warn(
+                "the registry is read-only now. When the old one has stopped giving out ids, run \
+                  `ringlog schema mode --set readwrite`",
+            );
+        }
     }
     say(&format!(
         "{} {} of {}, {} and {}",

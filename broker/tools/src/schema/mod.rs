@@ -14,7 +14,7 @@ use serde_json::json;
 use self::propose::SchemaProposal;
 use self::show::{ListArgs, ShowArgs};
 use crate::connect::ConnectArgs;
-use crate::output::{is_confirmed, printable, say};
+use crate::output::{confirm, printable, say};
 use crate::registry::{RegistryArgs, RegistryReader, RestClient, path, versions_path};
 
 /// The arguments of `ringlog schema`.
@@ -133,10 +133,9 @@ fn delete(registry: &RestClient, args: &DeleteArgs) -> Result<()> {
         target += "?permanent=true";
         name += " permanently";
     }
-    if is_confirmed(&format!("Delete {name}?"), args.yes) {
-        registry.delete(&target)?;
-        say(&format!("deleted {name}"));
-    }
+    confirm(&format!("Delete {name}?"), args.yes)?;
+    registry.delete(&target)?;
+    say(&format!("deleted {name}"));
     Ok(())
 }
 

@@ -61,7 +61,8 @@ fn read(file: &Path) -> io::Result<String> {
     let input: Box<dyn Read> =
         if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
     let mut input = input.take(BODY_BYTES_MAX as u64);
-    let text = io::read_to_string(&mut input);
+    // A schema is known by its text, so the same file from Windows must not become a new version.
+    let text = ringlog_wire::text::read(&mut input).map(|text| text.replace("\r\n", "\n"));
     if input.limit() == 0 { Err(io::Error::other("it is too large for a schema")) } else { text }
 }
 

@@ -11,14 +11,12 @@ use ringlog_tools::{quota, user};
 use ringlog_wire::api::alter_client_quotas::OpData;
 use ringlog_wire::sasl::Secret;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::{ConsoleCall, NameParameter, OperationResult, json};
 use crate::app::problem::{ConsoleError, parse};
 
 pub(super) fn users(admin: &mut Admin, _: &ConsoleCall<'_>) -> OperationResult {
-    let users = admin.with_any(user::list)?.into_iter();
-    json(Value::from_iter(users.map(|(name, all)| json!({"name": name, "mechanisms": all}))))
+    json(admin.with_any(user::list)?)
 }
 
 pub(super) fn save_user(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
@@ -37,7 +35,7 @@ pub(super) fn save_user(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationR
         if is_new {
             user::add(client, &name, || Ok(password.clone()))
         } else {
-            user::set_password(client, &name, &password)
+            user::change_password(client, &name, || Ok(password.clone()))
         }
     });
     let action = if is_new { "add-user" } else { "change-password" };
@@ -52,6 +50,7 @@ pub(super) fn delete_user(admin: &mut Admin, call: &ConsoleCall<'_>) -> Operatio
 
 pub(super) fn add_acl(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let acl: Acl = parse(call.body)?;
+    acl.check()?;
     let result = admin.with_any(|client| acl.add(client));
     call.audited("add-acl", &format_args!("{}:{}", acl.resource, acl.name), result)
 }
@@ -62,12 +61,8 @@ pub(super) fn delete_acl(admin: &mut Admin, call: &ConsoleCall<'_>) -> Operation
     call.audited("delete-acl", &format_args!("{}:{}", acl.resource, acl.name), result)
 }
 
-/// An entity is an object with a name for each of its types. Null stands for the type's default.
 pub(super) fn quotas(admin: &mut Admin, _: &ConsoleCall<'_>) -> OperationResult {
-    let all = admin.with_any(|client| quota::describe(client, &QuotaEntity::new([])))?;
-    json(Value::from_iter(all.iter().map(|(entity, name, value)| {
-        json!({"entity": BTreeMap::from_iter(entity.parts()), "name": name, "value": value})
-    })))
+    json(admin.with_any(|client| quota::list_as_json(client, &QuotaEntity::new([])))?)
 }
 
 /// Sets a quota, or removes it if the value is null.
@@ -82,8 +77,9 @@ pub(super) fn change_quota(admin: &mut Admin, call: &ConsoleCall<'_>) -> Operati
     let entity =
         QuotaEntity::new(entity.iter().map(|(kind, name)| (kind.as_str(), name.as_deref())));
     let change = OpData { key: name, value: value.unwrap_or_default(), remove: value.is_none() };
-    let mut words = String::new();
-    let altered =
-        admin.with_any(|client| quota::alter(client, &entity, vec![change.clone()], &mut words));
+    if !change.remove {
+        quota::check_names(&entity)?;
+    }
+    let altered = admin.with_any(|client| quota::alter(client, &entity, vec![change.clone()]));
     call.audited("change-quota", &format_args!("Quota:{entity}"), altered)
 }

@@ -269,15 +269,15 @@ fn offsets_of_topics_that_nobody_reads_are_deleted_one_by_one() {
 }
 
 #[test]
-fn a_commit_from_outside_is_a_reset_unless_a_lone_consumer_moves_on() {
+fn each_change_from_outside_is_reported_whatever_the_history_of_the_group() {
     fn resets(bench: &mut Bench, request: OffsetCommitRequest) -> Vec<(Option<i64>, i64)> {
         let committed = ask!(bench, CommitOffsets { version: 8, request });
         committed.resets.iter().map(|reset| (reset.old, reset.new)).collect()
     }
     let from_outside = |offset| commits("a", &[(0, offset)]);
     let mut alone = Bench::new();
-    assert_eq!(resets(&mut alone, from_outside(5)), []);
-    assert_eq!(resets(&mut alone, from_outside(9)), []);
+    assert_eq!(resets(&mut alone, from_outside(5)), [(None, 5)]);
+    assert_eq!(resets(&mut alone, from_outside(9)), [(Some(5), 9)]);
     assert_eq!(resets(&mut alone, from_outside(2)), [(Some(9), 2)]);
 
     let mut group = Bench::new();

@@ -3,6 +3,7 @@
 //! ```text
 //! metadata/snapshot     a snapshot of the metadata log, in Kafka's format
 //! offsets/PARTITION     the offsets in one partition of __consumer_offsets, as JSON lines
+//! schemas/TOPIC_ID      the batches of _schemas
 //! ```
 //!
 //! Each object begins with two lines that hold its [`BackupHeader`]. The head has the checksum of
@@ -30,8 +31,10 @@ use super::manifest;
 pub const METADATA_KEY: &str = "metadata/snapshot";
 /// The prefix of the keys of the backups of committed offsets.
 pub const OFFSETS_PREFIX: &str = "offsets/";
-/// The largest body of a backup of committed offsets, in bytes. Clients decide how many offsets
-/// there are, and a backup is built in memory.
+/// The prefix of the keys of the backups of `_schemas`.
+pub const SCHEMAS_PREFIX: &str = "schemas/";
+/// The largest body of a backup of committed offsets or of schemas, in bytes. Clients decide how
+/// many of them there are, and a backup is built in memory.
 pub const OFFSETS_BYTES_MAX: usize = 64 << 20;
 /// The most ids in [`BackupHeader::origin`]. That keeps a head within the range that a writer
 /// reads.
@@ -40,6 +43,12 @@ const ORIGIN_IDS_MAX: usize = 32;
 /// The key of the backup of partition `index` of `__consumer_offsets`.
 pub fn offsets_key(index: i32) -> String {
     format!("{OFFSETS_PREFIX}{index}")
+}
+
+/// The key of the backup of the topic `_schemas` that has this id. A topic that takes the place of
+/// a deleted one so leaves that one's backup alone.
+pub fn schemas_key(topic: Uuid) -> String {
+    format!("{SCHEMAS_PREFIX}{topic}")
 }
 
 /// Orders the backups under one key. The fields are compared in their order.
@@ -92,9 +101,9 @@ impl BackupHeader {
         }
     }
 
-    /// The head of a backup of committed offsets, without a checksum yet. `topic` is the id of
-    /// `__consumer_offsets`.
-    pub fn of_offsets(
+    /// The head of a backup of committed offsets or of schemas, without a checksum yet. `topic` is
+    /// the id of the topic that stores them.
+    pub fn of_log(
         cluster_id: &str,
         topic: Uuid,
         stamp: BackupVersion,
@@ -118,7 +127,7 @@ impl BackupHeader {
 pub struct Backup {
     /// What it says about itself.
     pub head: BackupHeader,
-    /// The snapshot, or the lines of [`CommittedOffsets`].
+    /// The snapshot, the lines of [`CommittedOffsets`], or batches.
     pub body: Vec<u8>,
 }
 

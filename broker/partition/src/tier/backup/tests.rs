@@ -62,7 +62,7 @@ impl Bucket {
 }
 
 fn head(generation: u32, epoch: i32, offset: i64) -> BackupHeader {
-    BackupHeader::of_offsets(
+    BackupHeader::of_log(
         "cluster",
         Uuid([7; 16]),
         BackupVersion { generation, epoch, offset },

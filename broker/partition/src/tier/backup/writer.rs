@@ -5,7 +5,7 @@
 //! new backup from somebody else leaves this round to that writer. So one broker does the work, and
 //! another takes over within two rounds when it dies or loses its access to the bucket.
 
-use super::{Backup, BackupHeader, OFFSETS_BYTES_MAX};
+use super::{Backup, BackupHeader, OFFSETS_BYTES_MAX, SCHEMAS_PREFIX};
 use crate::tier::bucket::{
     BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
 };
@@ -30,7 +30,7 @@ pub enum BackupProblem {
     Restored,
     /// The backup in the bucket comes from another log; see [`BackupHeader::origin`].
     OtherOrigin,
-    /// The committed offsets take more than [`OFFSETS_BYTES_MAX`].
+    /// The committed offsets or the schemas take more than [`OFFSETS_BYTES_MAX`].
     TooLarge,
 }
 
@@ -167,6 +167,11 @@ impl BackupWriter {
                  `ringlog restore`. Otherwise delete the object, and a new one is written"
                     .into()
             }
+            BackupProblem::TooLarge if self.key.starts_with(SCHEMAS_PREFIX) => format!(
+                "The topic _schemas has more than {} MiB. Delete schemas that are not needed \
+                 permanently, and let the topic be compacted",
+                OFFSETS_BYTES_MAX >> 20
+            ),
             BackupProblem::TooLarge => format!(
                 "The offsets in that partition of __consumer_offsets take more than {} MiB. \
                  Delete groups that are not needed, above all those with very long ids",

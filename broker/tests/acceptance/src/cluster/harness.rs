@@ -158,6 +158,8 @@ impl HostArguments {
 pub struct Options {
     /// Further settings of all nodes, as `key=value`.
     pub settings: Vec<&'static str>,
+    /// Further flags of Ringlog nodes.
+    pub flags: Vec<String>,
     /// Further settings of Apache nodes.
     pub apache_settings: Vec<&'static str>,
     /// The jars of the Apache nodes, if they differ from the tools' [`kafka::VERSION`].
@@ -221,7 +223,7 @@ pub struct Cluster<'a> {
     folder: TemporaryFolder,
     quorum: Quorum,
     controller_ids: Vec<u8>,
-    options: Options,
+    pub options: Options,
     /// The number of tool calls so far, used to pick the bootstrap broker round-robin.
     tool_calls: usize,
     pub workspace: &'a Workspace,
@@ -399,7 +401,7 @@ impl<'a> Cluster<'a> {
         let mut command = self.options.s3.map_or(Vec::new(), s3::command_prefix);
         command.extend(self.options.user.iter().flat_map(|it| words(it)).map(String::from));
         command.push(self.program());
-        command.extend(flags.split(' ').map(String::from));
+        command.extend(flags.split(' ').map(String::from).chain(self.options.flags.clone()));
         command.extend(["--data-dir".into(), self.log_dirs(id).join(",")]);
         command.extend(self.settings(id).into_iter().flat_map(|it| ["--set".into(), it]));
         command

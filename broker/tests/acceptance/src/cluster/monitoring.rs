@@ -71,6 +71,8 @@ pub fn run(
     settings.extend(s3.iter().map(|_| "remote.log.manager.task.interval.ms=1000"));
     let options = Options {
         settings,
+        // The nodes serve plain HTTP, over which they accept no login.
+        flags: vec!["--metrics=open".into()],
         is_sandboxed: true,
         secrets: Some(secrets.clone()),
         s3: s3.as_ref().map(|it| it.endpoint),

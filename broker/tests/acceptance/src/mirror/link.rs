@@ -28,7 +28,7 @@ pub fn run(tools: &Tools<'_>, promises: &mut Promises) -> Result<(), Failure> {
         resources: Some(Resources { memory_mib: 1024, shards: 1 }),
         // Only the packets to the broker are delayed.
         peer_network: Some(PeerNetwork { delay: ROUND_TRIP, bottleneck: Some(&LINK) }),
-        ..Options::default()
+        ..tools.target_options()?
     };
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog]) };
     let cluster = Cluster::start(tools.workspace, &topology, options)?;

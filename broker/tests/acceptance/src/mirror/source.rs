@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use ringlog_client::{Admin, BootstrapServers};
 use ringlog_testkit::kafka::{self, Kafka};
 use ringlog_testkit::process::{self, Plan, Server};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually, free_ports};
 
 use super::Tools;
@@ -18,6 +19,8 @@ use crate::cluster::harness::{SMALL_JVM, comma_separated, require, words};
 
 /// The password of the user `mirror`, which must appear nowhere in Ringlog.
 pub const PASSWORD: &str = "a-very-secret-word";
+const KEYS_FOLDER: &str = "source-keys";
+const LOGIN_FILE: &str = "mirror.properties";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const CLUSTER_ID: &str = "c291cmNlLW9mLW1pcnJvcg";
 
@@ -64,6 +67,12 @@ pub struct Source<'a> {
     folder: TemporaryFolder,
 }
 
+/// The path of the file into which [`Source::flags`] writes the mirror's login.
+pub fn login_file(workspace: &Workspace) -> Result<String, Failure> {
+    let folder = TemporaryFolder::path_in(&std::path::absolute(workspace.work())?, KEYS_FOLDER);
+    Ok(folder.join(LOGIN_FILE).display().to_string())
+}
+
 pub fn admin(at: &str) -> Result<Admin, Failure> {
     Ok(Admin::connect(&BootstrapServers::new(at))?)
 }
@@ -77,7 +86,7 @@ impl<'a> Source<'a> {
             zookeeper: None,
             kafka: Kafka::fetch_version(tools.workspace, plan.release)?,
             first_port: free_ports((plan.nodes * PORTS_PER_NODE).into()).port(),
-            authority: Authority::new(work, "source-keys")?,
+            authority: Authority::new(work, KEYS_FOLDER)?,
             folder: TemporaryFolder::new(work, "source")?,
             plan,
         };
@@ -113,14 +122,15 @@ impl<'a> Source<'a> {
 
     /// The flags of `ringlog mirror create` that lead here.
     pub fn flags(&self) -> Result<String, Failure> {
+        let address = self.address(1, Port::Secured);
         let login = format!(
-            "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={}\n\
-             sasl.mechanism=PLAIN\n\
+            "bootstrap.servers={address}\nsecurity.protocol=SASL_SSL\nssl.truststore.type=PEM\n\
+             ssl.truststore.location={}\nsasl.mechanism=PLAIN\n\
              sasl.jaas.config={PLAIN} username=\"mirror\" password=\"{PASSWORD}\";\n",
             self.authority.file("ca.pem")
         );
-        let file = self.authority.write("mirror.properties", &login)?;
-        Ok(format!("--source {} --source-config {file}", self.address(1, Port::Secured)))
+        let file = self.authority.write(LOGIN_FILE, &login)?;
+        Ok(format!("--source {address} --source-config {file}"))
     }
 
     pub fn release(&self) -> &str {

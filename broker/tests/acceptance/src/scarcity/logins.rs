@@ -146,7 +146,7 @@ fn withstand(
         let rate_max = if attack.user.is_some() { 41.0 } else { 81.0 };
         promises.at_most(&what("guesses"), rate, rate_max, "a second");
     }
-    let has_warned = http::get(address, "/health")?.1.contains("Many logins");
+    let has_warned = http::get(address, "/health")?.1.contains("failing_logins");
     promises.of_speed(|it| {
         it.at_most(&what("longest right login"), longest.as_secs_f64(), 1.0, "s");
         it.row(&what("/health warns"), has_warned.to_string(), "= true".into(), has_warned);

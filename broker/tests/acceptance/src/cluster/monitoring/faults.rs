@@ -47,6 +47,7 @@ const RESTARTS: usize = 4;
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub enum Fault {
     CrashLoop,
+    MissingLogin,
     DamagedSegment,
     LockedSegment,
     StoppedConsumer,
@@ -75,6 +76,7 @@ impl Trial<'_, '_> {
         for fault in faults {
             match fault {
                 Fault::CrashLoop => self.crash_loop(),
+                Fault::MissingLogin => self.missing_login(),
                 Fault::DamagedSegment => self.damaged_segment(),
                 Fault::LockedSegment => self.locked_segment(),
                 Fault::StoppedConsumer => self.stopped_consumer(),
@@ -157,6 +159,19 @@ impl Trial<'_, '_> {
             Ok(())
         })?;
         self.cluster.await_serving(3)?;
+        self.cluster.elect_preferred()
+    }
+
+    /// Node 3 demands a login for names, which Prometheus does not have.
+    fn missing_login(&mut self) -> Result<(), Failure> {
+        let restart = |cluster: &mut Cluster<'_>| {
+            cluster.stop_broker(3)?;
+            cluster.start_broker(3, Kind::Ringlog).map(drop)
+        };
+        let open = std::mem::take(&mut self.cluster.options.flags);
+        self.expect(&["RinglogMetricsLackLogin"], restart)?;
+        self.cluster.options.flags = open;
+        restart(self.cluster)?;
         self.cluster.elect_preferred()
     }
 
