@@ -82,6 +82,15 @@ install_suite_tools() {
     install_missing
 }
 
+# What the tests of the console need.
+install_browser() {
+    need chromium chromium --version
+    need nodejs node --version
+    need npm npm --version
+    install_missing
+    step npm ci --prefix broker/tests/browser
+}
+
 # conda-forge has a build of cargo-deny. Building it with cargo takes about five minutes.
 install_cargo_deny() {
     command -v cargo-deny >/dev/null && return

@@ -15,6 +15,7 @@ import { Topic } from './pages/topic.js';
 import { Topics } from './pages/topics.js';
 import { Transactions } from './pages/transactions.js';
 import { Failure, Toasts, toast } from './parts/basics.js';
+import { Dialogs } from './parts/dialogs.js';
 import { Icon } from './parts/icons.js';
 import { html, render, useEffect, useRef } from './preact.js';
 import { link, useRoute } from './route.js';
@@ -101,7 +102,10 @@ function Frame({ session, onLogout }) {
           <p>Node ${session.node_id} · version ${session.version}</p>
         </div>
       </header>
-      <main tabindex="-1" ref=${main}>${page(section, name, tab, session)}<${Toasts} /></main>
+      <main tabindex="-1" ref=${main}>
+        ${page(section, name, tab, session)}<${Dialogs} key=${link(section, name, tab)} />
+        <${Toasts} />
+      </main>
     </div>`;
 }
 

@@ -254,7 +254,8 @@ test('the keyboard is enough', async (t) => {
   await page.keyboard.type('typed\n');
   await tabTo('Produce a message');
   await page.getByRole('dialog').waitFor();
-  await page.keyboard.type('needle\n');
+  await page.keyboard.type('needle');
+  await tabTo(/^Produce$/);
   await tabTo(/\d\d:\d\d:\d\d/);
   await page.locator('pre', { hasText: 'needle' }).waitFor();
   await page.keyboard.type('/haystack\n');

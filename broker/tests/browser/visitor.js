@@ -15,8 +15,11 @@ export const launch = () => chromium.launch({
 });
 
 export class Visitor {
-  /** Opens `url` in a new profile. The test `t` fails at its end if a page has misbehaved. */
-  static async open(t, browser, url) {
+  /**
+   * Opens `url` in a new profile, after `prepare(page)`. The test `t` fails at its end if a page
+   * has misbehaved.
+   */
+  static async open(t, browser, url, prepare) {
     const context = await browser.newContext({ viewport: { width: 1360, height: 860 } });
     context.setDefaultTimeout(Number(process.env.RINGLOG_PATIENCE_MS ?? TIMEOUT_MS));
     const page = await context.newPage();
@@ -35,6 +38,7 @@ export class Visitor {
       await context.close();
       assert.deepEqual(faults, []);
     });
+    await prepare?.(page);
     await page.goto(url);
     return Object.assign(new Visitor(), { page, faults });
   }

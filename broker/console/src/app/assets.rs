@@ -33,6 +33,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/trim.js",
     "parts/basics.js",
     "parts/chart.js",
+    "parts/dialogs.js",
     "parts/difference.js",
     "parts/forms.js",
     "parts/icons.js",

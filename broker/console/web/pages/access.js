@@ -3,8 +3,9 @@
 import { call, useData } from '../api.js';
 import { bytesPerSecond, count } from '../format.js';
 import { Badge, Card, Empty, Heading, Loaded, Search, Tabs } from '../parts/basics.js';
-import { matches, tabOf } from '../parts/basics.js';
-import { ConfirmButton, Dialog, DialogButton, Field, Select } from '../parts/forms.js';
+import { Notice, matches, tabOf } from '../parts/basics.js';
+import { ConfirmButton, Dialog, DialogButton } from '../parts/dialogs.js';
+import { Field, Select } from '../parts/forms.js';
 import { Table, actions } from '../parts/table.js';
 import { html, useState } from '../preact.js';
 
@@ -23,11 +24,11 @@ const text = (title, name, kind) => ({ title, kind, by: (it) => it[name], show: 
 const Input = ({ label, hint, ...input }) => html`
   <${Field} label=${label} hint=${hint}><input autocomplete="off" ...${input} /><//>`;
 
-function UserDialog({ name, onDone, onClose }) {
+function UserDialog({ name, onDone }) {
   const save = (form) => call('user/save', { name, ...form, is_new: !name }).then(onDone);
   return html`
     <${Dialog} title=${name ? `New password for ${name}` : 'Add a user'} action="Save"
-      onSubmit=${save} onClose=${onClose}>
+      onSubmit=${save}>
       ${!name && html`<${Input} label="Name" name="name" required />`}
       <${Input} label="Password" name="password" type="password" autocomplete="new-password"
         required />
@@ -38,18 +39,24 @@ const userColumns = (reload) => [
   text('User', 'name', 'name'),
   { title: 'Mechanisms', kind: 'wide', show: (it) => it.mechanisms.join(', ') },
   actions(({ name }) => html`
-    <${DialogButton} dialog=${(close) => html`
-      <${UserDialog} name=${name} onDone=${reload} onClose=${close} />`}>Change password<//>
+    <${DialogButton} dialog=${html`<${UserDialog} name=${name} onDone=${reload} />`}>
+      Change password
+    <//>
     <${ConfirmButton} action="Delete" question="Delete ${name}?" path="user/delete"
       body=${{ name }} onDone=${reload}>
       The user cannot log in again. Its open connections and its ACLs stay.
     <//>`),
 ];
 
-function AclDialog({ onDone, onClose }) {
+const CLOSES_CONSOLE = 'With logins and `--console auto`, an ACL with a host closes the console ' +
+  'for everybody, because its users would come from the broker\'s own address. It opens again ' +
+  'after `ringlog acl delete`.';
+
+function AclDialog({ onDone }) {
+  const [host, setHost] = useState('*');
   const add = (acl) => call('acl/add', acl).then(onDone);
   return html`
-    <${Dialog} title="Add an ACL" action="Add" onSubmit=${add} onClose=${onClose}>
+    <${Dialog} title="Add an ACL" action="Add" onSubmit=${add}>
       <${Input} label="Principal" name="principal" placeholder="User:alice" required />
       <${Select} label="Permission" name="permission" options=${['allow', 'deny']} />
       <${Select} label="Operation" name="operation" options=${OPERATIONS} />
@@ -57,7 +64,11 @@ function AclDialog({ onDone, onClose }) {
       <${Input} label="Name" name="name" required
         hint="* stands for all. The cluster's name is kafka-cluster." />
       <${Select} label="Pattern" name="pattern" options=${['literal', 'prefixed']} />
-      <${Input} label="Host" name="host" defaultValue="*" required />
+      <${Input} label="Host" name="host" value=${host} required
+        onInput=${(event) => setHost(event.target.value)} />
+      ${host !== '*' && html`
+        <${Notice} tone="warn" lines=${[CLOSES_CONSOLE]} />
+        <label class="check"><input type="checkbox" required />Add it all the same</label>`}
     <//>`;
 }
 
@@ -76,12 +87,12 @@ const aclColumns = (reload) => [
   actions((it) => html`
     <${ConfirmButton} action="Delete" question="Delete this ACL?" path="acl/delete" body=${it}
       onDone=${reload}>
-      ${`It ${it.permission === 'allow' ? 'allows' : 'denies'} ${it.operation} on ${it.name} `}
-      ${`to ${it.principal}.`}
+      ${`It ${it.permission === 'allow' ? 'allows' : 'denies'} ${it.operation} on ${it.resource} `}
+      ${`${it.name} (${it.pattern}) to ${it.principal}, from the host ${it.host}.`}
     <//>`),
 ];
 
-function QuotaDialog({ onDone, onClose }) {
+function QuotaDialog({ onDone }) {
   function save(form) {
     const given = Object.keys(ENTITIES).filter((kind) => form[kind] !== '');
     const parts = given.map((kind) => [kind, form[kind] === DEFAULT ? null : form[kind]]);
@@ -89,7 +100,7 @@ function QuotaDialog({ onDone, onClose }) {
     return call('quota/change', quota).then(onDone);
   }
   return html`
-    <${Dialog} title="Set a quota" action="Save" onSubmit=${save} onClose=${onClose}>
+    <${Dialog} title="Set a quota" action="Save" onSubmit=${save}>
       <p>Name a user, a client id, both, or an address. Write ${DEFAULT} for all others.</p>
       ${Object.entries(ENTITIES).map(([id, label]) => html`<${Input} label=${label} name=${id} />`)}
       <${Select} label="Quota" name="name" options=${QUOTAS} />
@@ -97,6 +108,9 @@ function QuotaDialog({ onDone, onClose }) {
         hint="Byte rates are in bytes per second, on each broker." />
     <//>`;
 }
+
+const clients = ({ entity }) =>
+  Object.entries(entity).map(([kind, name]) => `the ${kind} ${name ?? DEFAULT}`).join(' and ');
 
 const quotaColumns = (reload) => [
   ...Object.entries(ENTITIES).map(([kind, title]) =>
@@ -110,6 +124,7 @@ const quotaColumns = (reload) => [
   actions((it) => html`
     <${ConfirmButton} action="Remove" question="Remove this quota?" path="quota/change"
       body=${{ ...it, value: null }} onDone=${reload}>
+      ${`It is the ${it.name} of ${clients(it)}. `}
       These clients get the next matching quota, or none.
     <//>`),
 ];
@@ -128,7 +143,7 @@ function List({ tab }) {
   const { columns, Adding, add, none } = LISTS[tab];
   const list = useData(tab, 15);
   const [filter, setFilter] = useState('');
-  const dialog = (close) => html`<${Adding} onDone=${list.reload} onClose=${close} />`;
+  const dialog = html`<${Adding} onDone=${list.reload} />`;
   const tools = html`
     <${Search} label="Filter" value=${filter} onInput=${setFilter} />
     <${DialogButton} kind="primary" dialog=${dialog}>${add}<//>`;
@@ -136,7 +151,7 @@ function List({ tab }) {
     <${Loaded} from=${list}>${(all) => html`
       <${Card} actions=${tools}>
         <${Table} label=${TABS[tab]} columns=${columns(list.reload)}
-          rows=${all.filter((it) => matches(words(it), filter))}
+          rows=${all.filter((it) => matches(words(it), filter))} keyOf=${JSON.stringify}
           empty=${html`<${Empty} icon="access" title=${filter ? 'Nothing matches' : none} />`} />
       <//>`}
     <//>`;

@@ -4,7 +4,7 @@ import { query, useData } from '../api.js';
 import { compact, count } from '../format.js';
 import { Card, Empty, Figures, Heading, Loaded, Notice } from '../parts/basics.js';
 import { Chart } from '../parts/chart.js';
-import { DeleteDialog, DialogButton } from '../parts/forms.js';
+import { DeleteDialog, DialogButton } from '../parts/dialogs.js';
 import { Table, numbers } from '../parts/table.js';
 import { html, useMemo, useRef } from '../preact.js';
 import { link } from '../route.js';
@@ -147,12 +147,11 @@ function Details({ group }) {
 
 export function Group({ name }) {
   const group = useData(query('group', { name }), 2);
-  const remove = (close) => html`
-    <${DeleteDialog} kind="group" name=${name} onClose=${close}>
+  const remove = html`
+    <${DeleteDialog} kind="group" subject=${{ name }}>
       The group's offsets are deleted. This cannot be undone.
     <//>`;
-  const reset = (close) => html`
-    <${ResetDialog} group=${group.data} onDone=${group.reload} onClose=${close} />`;
+  const reset = html`<${ResetDialog} group=${group.data} onDone=${group.reload} />`;
   return html`
     <${Heading} above="Groups" title=${name}
       badge=${group.data && html`<${State} of=${group.data.state} />`}>

@@ -1,7 +1,7 @@
 // The pages that come before the console: the login, and the note that it is closed.
 
 import { logIn } from '../api.js';
-import { Field, Form } from '../parts/forms.js';
+import { Field, Form, useTask } from '../parts/forms.js';
 import { html, useState } from '../preact.js';
 
 export const Entrance = ({ title, children }) => html`
@@ -38,7 +38,7 @@ export function Login({ session: { mechanisms }, onLogin }) {
   return html`
     <${Entrance} title="Log in to Ringlog">
       <p class="quiet">Use your Kafka credentials. You have the same rights as your clients.</p>
-      <${Form} action="Log in" onSubmit=${submit}>
+      <${Form} task=${useTask()} action="Log in" onSubmit=${submit}>
         ${mechanism === 'OAUTHBEARER' ? token : password}
         ${mechanisms.length > 1 && html`
           <${Field} label="Mechanism">

@@ -2,11 +2,15 @@
 
 import { call } from '../api.js';
 import { Check, toast } from '../parts/basics.js';
-import { Dialog, Field, optionalNumber, pairs } from '../parts/forms.js';
+import { Dependents, Dialog } from '../parts/dialogs.js';
+import { Field, optionalNumber, pairs } from '../parts/forms.js';
 import { html, useState } from '../preact.js';
 
-export function ProduceDialog({ topic, onDone, onClose }) {
+const ENCODING = 'If the topic has a schema, write JSON. It is encoded with the latest version.';
+
+export function ProduceDialog({ topic, onDone }) {
   const [isTombstone, setTombstone] = useState(false);
+  const [isRaw, setRaw] = useState(false);
   async function produce({ key, value, partition, headers }) {
     const written = await call('produce', {
       topic: topic.name,
@@ -14,12 +18,14 @@ export function ProduceDialog({ topic, onDone, onClose }) {
       key: key || null,
       value: isTombstone ? null : value,
       headers: pairs(headers),
+      is_raw: isRaw,
     });
     toast(`The message is in partition ${written.partition} at offset ${written.offset}.`);
     onDone();
   }
   return html`
-    <${Dialog} title="Produce a message" action="Produce" onSubmit=${produce} onClose=${onClose}>
+    <${Dialog} title="Produce a message" action="Produce" onSubmit=${produce} ignoresEnter>
+      <${Dependents} of=${topic} />
       <div class="fields">
         <${Field} label="Key"><input name="key" placeholder="None" autocomplete="off" /><//>
         <${Field} label="Partition">
@@ -27,8 +33,12 @@ export function ProduceDialog({ topic, onDone, onClose }) {
             placeholder="By the key" />
         <//>
       </div>
-      <${Field} label="Value"><textarea name="value" rows="6" disabled=${isTombstone} /><//>
+      <${Field} label="Value" hint=${ENCODING}>
+        <textarea name="value" rows="6" disabled=${isTombstone} />
+      <//>
       <${Check} label="Send null (a tombstone)" value=${isTombstone} onChange=${setTombstone} />
+      <${Check} label="Send plain text, even if the topic has a schema" value=${isRaw}
+        onChange=${setRaw} />
       <${Field} label="Headers" hint="Optional. One name=value on each line.">
         <textarea name="headers" rows="2" />
       <//>

@@ -3,9 +3,10 @@
 import { call } from '../api.js';
 import { count, plural, timeInput } from '../format.js';
 import { Notice, toast } from '../parts/basics.js';
-import { Dialog, Field } from '../parts/forms.js';
+import { PreviewDialog } from '../parts/dialogs.js';
+import { Field, useFields } from '../parts/forms.js';
 import { Table, numbers } from '../parts/table.js';
-import { html, useState } from '../preact.js';
+import { html } from '../preact.js';
 
 const TARGETS = {
   earliest: 'The earliest message',
@@ -29,37 +30,37 @@ function effect({ partitions }) {
   return `The group will read ${plural(sum(-1), 'message')} again, and skip ${count(sum(1))}.`;
 }
 
-export function ResetDialog({ group, onDone, onClose }) {
-  const [form, setForm] = useState({
+const running = ({ members }) =>
+  `Stop the group's ${plural(members, 'consumer')} first, and preview again.`;
+
+const describe = (plan) => html`
+  <p role="status"><strong>${effect(plan)}</strong></p>
+  <div class="card">
+    <${Table} label="Preview" columns=${COLUMNS} rows=${plan.partitions} pageSize=${100} />
+  </div>
+  ${plan.members > 0 && html`<${Notice} tone="warn" lines=${[running(plan)]} />`}`;
+
+export function ResetDialog({ group, onDone }) {
+  const { form, bound } = useFields({
     topic: '', kind: 'earliest', time: timeInput(Date.now() - 3600e3), offset: '0', shift: '-100',
   });
-  const [plan, setPlan] = useState();
-  const bound = (name) => ({
-    value: form[name],
-    onInput(event) {
-      setForm({ ...form, [name]: event.target.value });
-      setPlan();
-    },
-  });
   const { topic, kind } = form;
-  async function preview() {
-    const number = kind === 'time' ? new Date(form.time).getTime() : Number(form[kind]);
-    const target = kind in form ? { [kind]: number } : kind;
-    const topics = topic ? [{ topic, partitions: [] }] : [];
-    setPlan(await call('group/plan', { name: group.name, topics, target }));
-    return Dialog.STAY;
-  }
-  async function apply() {
+  const number = kind === 'time' ? new Date(form.time).getTime() : Number(form[kind]);
+  const wish = {
+    name: group.name,
+    topics: topic ? [{ topic, partitions: [] }] : [],
+    target: kind in form ? { [kind]: number } : kind,
+  };
+  async function apply(plan) {
     await call('group/reset', plan);
     toast(`The offsets of ${group.name} were reset.`);
     onDone();
   }
   const topics = [...new Set(group.partitions.map((it) => it.topic))];
-  const running = `Stop the group's ${plural(group.members.length, 'consumer')} first.`;
   return html`
-    <${Dialog} title="Reset offsets" action=${plan ? 'Reset' : 'Preview'} isDangerous=${plan}
-      isDisabled=${Boolean(plan) && group.members.length > 0} onSubmit=${plan ? apply : preview}
-      onClose=${onClose}>
+    <${PreviewDialog} title="Reset offsets" action="Reset" wish=${wish}
+      makePlan=${(wish) => call('group/plan', wish)} describe=${describe}
+      isBlocked=${(plan) => plan.members > 0} apply=${apply}>
       <div class="fields">
         <${Field} label="Topic">
           <select ...${bound('topic')}>
@@ -86,11 +87,5 @@ export function ResetDialog({ group, onDone, onClose }) {
         <${Field} label="Messages" hint="A negative number moves backwards.">
           <input type="number" required ...${bound('shift')} />
         <//>`}
-      ${plan && html`
-        <p role="status"><strong>${effect(plan)}</strong></p>
-        <div class="card">
-          <${Table} label="Preview" columns=${COLUMNS} rows=${plan.partitions} pageSize=${100} />
-        </div>`}
-      ${group.members.length > 0 && html`<${Notice} tone="warn" lines=${[running]} />`}
     <//>`;
 }

@@ -3,7 +3,8 @@
 import { call, query, useData } from '../api.js';
 import { bytes, duration } from '../format.js';
 import { Badge, Card, Check, Empty, Loaded, Search, matches, toast } from '../parts/basics.js';
-import { Dialog, Field } from '../parts/forms.js';
+import { Dialog, DialogButton } from '../parts/dialogs.js';
+import { Field } from '../parts/forms.js';
 import { Table, actions } from '../parts/table.js';
 import { html, useState } from '../preact.js';
 
@@ -21,13 +22,19 @@ function inWords({ name, value }) {
   return format && Number(value) >= 1000 ? format(Number(value)) : null;
 }
 
-function EditDialog({ scope, setting, onDone, onClose }) {
+function EditDialog({ scope, setting, onDone }) {
   const [usesDefault, setUsesDefault] = useState(false);
   const [isForAll, setForAll] = useState(setting.source === 'cluster');
   const [value, setValue] = useState(setting.value ?? '');
   const target = scope.topic ? 'topic' : isForAll ? 'cluster' : 'broker';
+  function changeTarget(isForAll) {
+    setForAll(isForAll);
+    setUsesDefault(false);
+  }
+  // A hidden value is shown as empty, and saving that would erase it.
+  const needsValue = setting.is_sensitive;
   async function save() {
-    const change = usesDefault && setting.source === target
+    const change = usesDefault
       ? { set: {}, delete: [setting.name] }
       : { set: { [setting.name]: value }, delete: [] };
     await call('settings/change', { scope: target === 'cluster' ? target : scope, ...change });
@@ -35,14 +42,14 @@ function EditDialog({ scope, setting, onDone, onClose }) {
     onDone();
   }
   return html`
-    <${Dialog} title=${setting.name} action="Save" onSubmit=${save} onClose=${onClose}>
+    <${Dialog} title=${setting.name} action="Save" onSubmit=${save}>
       <p>${setting.documentation}</p>
       <${Field} label="Value" hint=${inWords({ name: setting.name, value }) ?? '\u00a0'}>
-        <input value=${value} disabled=${usesDefault} autocomplete="off"
+        <input value=${value} disabled=${usesDefault} required=${needsValue} autocomplete="off"
           onInput=${(event) => setValue(event.target.value)} />
       <//>
       ${!scope.topic && html`
-        <${Check} label="For all brokers" value=${isForAll} onChange=${setForAll} />`}
+        <${Check} label="For all brokers" value=${isForAll} onChange=${changeTarget} />`}
       ${setting.source === target && html`
         <${Check} label="Use the default" value=${usesDefault} onChange=${setUsesDefault} />`}
     <//>`;
@@ -50,7 +57,7 @@ function EditDialog({ scope, setting, onDone, onClose }) {
 
 const absent = (it) => html`<span class="absent">${it.is_sensitive ? 'hidden' : 'not set'}</span>`;
 
-const columns = (edit, isOwn) => [
+const columns = (dialog, isOwn) => [
   {
     title: 'Setting',
     kind: 'wide',
@@ -69,7 +76,7 @@ const columns = (edit, isOwn) => [
       <${Badge} tone=${isOwn(it) ? 'own' : 'plain'}>${SOURCES[it.source] ?? 'Default'}<//>`,
   },
   actions((it) => !it.is_read_only && html`
-    <button class="button" aria-label="Edit ${it.name}" onClick=${() => edit(it)}>Edit</button>`),
+    <${DialogButton} label="Edit ${it.name}" dialog=${dialog(it)}>Edit<//>`),
 ];
 
 /** `scope` is `{topic: name}` or `{broker: id}`. */
@@ -77,19 +84,17 @@ export function Settings({ scope }) {
   const settings = useData(query('settings', { scope: JSON.stringify(scope) }), 15);
   const isOwn = (it) => (scope.topic ? it.source === 'topic' : it.source !== 'default');
   const [filter, setFilter] = useState('');
-  const [edited, setEdited] = useState();
+  const dialog = (setting) => html`
+    <${EditDialog} scope=${scope} setting=${setting} onDone=${settings.reload} />`;
   const isWanted = (it) => matches(`${it.name} ${it.documentation}`, filter);
   const ownFirst = (a, b) => isOwn(b) - isOwn(a) || a.name.localeCompare(b.name);
   return html`
     <${Loaded} from=${settings}>${(all) => html`
       <${Card} actions=${html`
         <${Search} label="Filter settings" value=${filter} onInput=${setFilter} />`}>
-        <${Table} label="Settings" columns=${columns(setEdited, isOwn)} pageSize=${100}
-          rows=${all.filter(isWanted).sort(ownFirst)}
+        <${Table} label="Settings" columns=${columns(dialog, isOwn)} pageSize=${100}
+          rows=${all.filter(isWanted).sort(ownFirst)} keyOf=${(it) => it.name}
           empty=${html`<${Empty} icon="search" title="No setting matches" />`} />
       <//>`}
-    <//>
-    ${edited && html`
-      <${EditDialog} scope=${scope} setting=${edited} onDone=${settings.reload}
-        onClose=${() => setEdited()} />`}`;
+    <//>`;
 }

@@ -4,7 +4,8 @@ import { call, query, useData } from '../api.js';
 import { bytes, count, plural } from '../format.js';
 import { Card, Check, Empty, Figures, Heading, Health, Loaded, Notice } from '../parts/basics.js';
 import { Tabs, prose, tabOf, toast, urgency, worstFirst } from '../parts/basics.js';
-import { DeleteDialog, Dialog, DialogButton, Field } from '../parts/forms.js';
+import { DeleteDialog, Dependents, Dialog, DialogButton } from '../parts/dialogs.js';
+import { Field } from '../parts/forms.js';
 import { Icon } from '../parts/icons.js';
 import { Table, numbers } from '../parts/table.js';
 import { html, useState } from '../preact.js';
@@ -69,16 +70,18 @@ const TIERED_COLUMNS = [
   numbers('Size on disk', 'size_bytes', bytes),
 ];
 
-function GrowDialog({ topic: { name, partitions }, onDone, onClose }) {
+function GrowDialog({ topic, onDone }) {
+  const { name, id, partitions } = topic;
   async function grow({ total }) {
-    await call('topic/grow', { name, partitions: Number(total) });
+    await call('topic/grow', { name, id, partitions: Number(total) });
     toast(`The topic ${name} now has ${total} partitions.`);
     onDone();
   }
   const least = partitions.length + 1;
   return html`
-    <${Dialog} title="Add partitions" action="Add" onSubmit=${grow} onClose=${onClose}>
+    <${Dialog} title="Add partitions" action="Add" onSubmit=${grow}>
       <p>Keys will go to other partitions than before, and partitions cannot be removed again.</p>
+      <${Dependents} of=${topic} />
       <${Field} label="Partitions in all">
         <input name="total" type="number" required min=${least} max="1000000" />
       <//>
@@ -87,9 +90,8 @@ function GrowDialog({ topic: { name, partitions }, onDone, onClose }) {
 
 function Partitions({ topic, reload }) {
   const [onlyUnhealthy, setOnlyUnhealthy] = useState(false);
-  const dialog = (close) => html`
-    <${GrowDialog} topic=${topic} onDone=${reload} onClose=${close} />`;
-  const trim = (close) => html`<${TrimDialog} topic=${topic} onDone=${reload} onClose=${close} />`;
+  const dialog = html`<${GrowDialog} topic=${topic} onDone=${reload} />`;
+  const trim = html`<${TrimDialog} topic=${topic} onDone=${reload} />`;
   const tools = html`
     <${Check} label="Only unhealthy" value=${onlyUnhealthy} onChange=${setOnlyUnhealthy} />
     <div class="actions">
@@ -164,12 +166,11 @@ export function Topic({ name, tab: wantedTab }) {
     setProduced(produced + 1);
     topic.reload();
   }
-  const remove = (close) => html`
-    <${DeleteDialog} kind="topic" name=${name} onClose=${close}>
+  const remove = html`
+    <${DeleteDialog} kind="topic" subject=${topic.data}>
       All messages of this topic are deleted. This cannot be undone.
     <//>`;
-  const produce = (close) => html`
-    <${ProduceDialog} topic=${topic.data} onDone=${onProduced} onClose=${close} />`;
+  const produce = html`<${ProduceDialog} topic=${topic.data} onDone=${onProduced} />`;
   return html`
     <${Heading} above="Topics" title=${name}>
       ${topic.data && html`

@@ -4,7 +4,8 @@ import { call, useData } from '../api.js';
 import { bytes, plural } from '../format.js';
 import { Badge, Card, Check, Empty, Heading, Health, Loaded, Search } from '../parts/basics.js';
 import { matches, toast, urgency } from '../parts/basics.js';
-import { Dialog, DialogButton, Field, optionalNumber, pairs } from '../parts/forms.js';
+import { Dialog, DialogButton } from '../parts/dialogs.js';
+import { Field, optionalNumber, pairs } from '../parts/forms.js';
 import { Icon } from '../parts/icons.js';
 import { Table, numbers } from '../parts/table.js';
 import { html, useState } from '../preact.js';
@@ -29,7 +30,7 @@ const COLUMNS = [
   numbers('Size', 'size_bytes', bytes),
 ];
 
-function CreateDialog({ onClose }) {
+function CreateDialog() {
   async function create({ name, partitions, replicas, settings }) {
     await call('topic/create', {
       name,
@@ -41,7 +42,7 @@ function CreateDialog({ onClose }) {
     go('topics', name);
   }
   return html`
-    <${Dialog} title="Create a topic" action="Create" onSubmit=${create} onClose=${onClose}>
+    <${Dialog} title="Create a topic" action="Create" onSubmit=${create}>
       <${Field} label="Name" hint="Letters, digits, dots, dashes and underscores.">
         <input name="name" required maxlength="249" autocomplete="off" />
       <//>
@@ -76,8 +77,7 @@ export function Topics() {
       <//>`;
   return html`
     <${Heading} title="Topics" note=${note ?? '\u00a0'}>
-      <${DialogButton} kind="primary"
-        dialog=${(close) => html`<${CreateDialog} onClose=${close} />`}>
+      <${DialogButton} kind="primary" dialog=${html`<${CreateDialog} />`}>
         <${Icon} name="plus" />Create topic
       <//>
     <//>

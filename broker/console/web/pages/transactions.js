@@ -3,7 +3,7 @@
 import { useData } from '../api.js';
 import { time } from '../format.js';
 import { Badge, Card, Empty, Heading, Loaded } from '../parts/basics.js';
-import { ConfirmButton } from '../parts/forms.js';
+import { ConfirmButton } from '../parts/dialogs.js';
 import { Table, actions, numbers } from '../parts/table.js';
 import { html } from '../preact.js';
 import { link } from '../route.js';
@@ -43,6 +43,7 @@ export function Transactions() {
       <${Card}>
         <${Table} label="Open transactions" columns=${columns(open.reload)}
           rows=${all.toSorted(hangingFirst)}
+          keyOf=${(it) => `${it.topic} ${it.partition} ${it.producer_id}`}
           empty=${html`<${Empty} icon="good" title="No transaction is open" />`} />
       <//>`}
     <//>`;

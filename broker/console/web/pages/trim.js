@@ -3,8 +3,9 @@
 import { call } from '../api.js';
 import { plural, timeInput } from '../format.js';
 import { Choice, Notice, toast } from '../parts/basics.js';
-import { Dialog, Field } from '../parts/forms.js';
-import { html, useState } from '../preact.js';
+import { Dependents, PreviewDialog } from '../parts/dialogs.js';
+import { Field, useFields } from '../parts/forms.js';
+import { html } from '../preact.js';
 
 const MODES = { time: 'Before a time', offset: 'Before an offset', all: 'All' };
 
@@ -13,43 +14,46 @@ const extent = (plan) => {
   return `${plural(offsets, 'offset')} in ${plural(plan.length, 'partition')}`;
 };
 
-export function TrimDialog({ topic: { name, partitions }, onDone, onClose }) {
-  const [mode, setMode] = useState('time');
-  const [plan, setPlan] = useState();
-  async function preview({ at, offset, partition }) {
-    const limits = { time: { time: new Date(at).getTime() }, offset: { offset: Number(offset) } };
-    const chosen = partition === '' ? [] : [Number(partition)];
-    const wish = { name, partitions: chosen, first_kept: limits[mode] ?? 'end' };
-    const found = await call('topic/plan-trim', wish);
-    if (!found.length) throw new Error('No message is that old.');
-    setPlan(found);
-    return Dialog.STAY;
-  }
-  async function remove() {
-    await call('topic/trim', { name, plan });
+const describe = (plan) => html`
+  <${Notice} tone="warn" role="status"
+    lines=${[`This deletes ${extent(plan)}, and cannot be undone.`]} />`;
+
+async function makePlan(wish) {
+  const plan = await call('topic/plan-trim', wish);
+  if (!plan.length) throw new Error('No message is that old.');
+  return plan;
+}
+
+export function TrimDialog({ topic, onDone }) {
+  const { name, id, partitions } = topic;
+  const { form: { mode, at, offset, partition }, set, bound } = useFields({
+    mode: 'time', at: timeInput(Date.now() - 86400e3), offset: '', partition: '',
+  });
+  const limits = { time: { time: new Date(at).getTime() }, offset: { offset: Number(offset) } };
+  const chosen = partition === '' ? [] : [Number(partition)];
+  const wish = { name, partitions: chosen, first_kept: limits[mode] ?? 'end' };
+  async function remove(plan) {
+    await call('topic/trim', { name, id, plan });
     toast(`Deleted ${extent(plan)}.`);
     onDone();
   }
-  const form = html`
-    <${Choice} label="Which messages" options=${MODES} value=${mode} onChange=${setMode} />
-    ${mode === 'time' && html`
-      <${Field} label="Delete the messages before">
-        <input name="at" type="datetime-local" step="1" required
-          defaultValue=${timeInput(Date.now() - 86400e3)} />
-      <//>`}
-    ${mode === 'offset' && html`
-      <${Field} label="The first offset to keep">
-        <input name="offset" type="number" min="0" required />
-      <//>`}
-    <${Field} label="Partition">
-      <input name="partition" type="number" min="0" max=${partitions.length - 1}
-        placeholder="All partitions" />
-    <//>`;
-  const warning = plan && html`
-    <${Notice} tone="warn" lines=${[`This deletes ${extent(plan)}, and cannot be undone.`]} />`;
   return html`
-    <${Dialog} title="Delete records of ${name}" action=${plan ? 'Delete' : 'Preview'}
-      isDangerous=${plan} onSubmit=${plan ? remove : preview} onClose=${onClose}>
-      ${warning ?? form}
+    <${PreviewDialog} title="Delete records of ${name}" action="Delete" wish=${wish}
+      makePlan=${makePlan} describe=${describe} apply=${remove}>
+      <${Dependents} of=${topic} />
+      <${Choice} label="Which messages" options=${MODES} value=${mode}
+        onChange=${(mode) => set('mode', mode)} />
+      ${mode === 'time' && html`
+        <${Field} label="Delete the messages before">
+          <input type="datetime-local" step="1" required ...${bound('at')} />
+        <//>`}
+      ${mode === 'offset' && html`
+        <${Field} label="The first offset to keep">
+          <input type="number" min="0" required ...${bound('offset')} />
+        <//>`}
+      <${Field} label="Partition">
+        <input type="number" min="0" max=${partitions.length - 1} placeholder="All partitions"
+          ...${bound('partition')} />
+      <//>
     <//>`;
 }

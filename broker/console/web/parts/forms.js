@@ -1,97 +1,67 @@
-// Forms, and the dialogs that hold them.
+// Forms and their fields.
 
-import { call } from '../api.js';
-import { html, useLayoutEffect, useRef, useState } from '../preact.js';
-import { go } from '../route.js';
-import { Notice, toast } from './basics.js';
+import { html, useState } from '../preact.js';
+import { Notice } from './basics.js';
 
 export const Field = ({ label, hint, children }) => html`
   <label class="field">
     <span>${label}</span>${children}${hint && html`<small>${hint}</small>`}
   </label>`;
 
-/** Passes the values of its fields to `onSubmit`, and shows the error if that fails. */
-export function Form({ action, isDangerous, isDisabled, onSubmit, buttons, children }) {
+/** Runs one request at a time, and keeps its error. */
+export function useTask() {
   const [{ isBusy, error }, setState] = useState({});
-  async function submit(event) {
-    event.preventDefault();
+  async function run(work) {
     if (isBusy) return;
-    const values = Object.fromEntries(new FormData(event.target));
     setState({ isBusy: true });
     try {
-      await onSubmit(values);
+      await work();
       setState({});
     } catch (error) {
       setState({ error });
     }
   }
+  return { isBusy, error, run };
+}
+
+/** The state of a form, and `bound(name)`, which ties a field to a part of it. */
+export function useFields(initial) {
+  const [form, setForm] = useState(initial);
+  const set = (name, value) => setForm((old) => ({ ...old, [name]: value }));
+  const bound = (name) => ({ value: form[name], onInput: ({ target }) => set(name, target.value) });
+  return { form, set, bound };
+}
+
+/**
+ * Passes the values of its fields to `onSubmit` as its `task`, and shows the error if that fails.
+ * With `ignoresEnter`, only the button does so.
+ */
+export function Form({
+  task, action, isDangerous, isDisabled, ignoresEnter, onSubmit, buttons, lastButton, children,
+}) {
+  function submit(event) {
+    event.preventDefault();
+    const values = Object.fromEntries(new FormData(event.target));
+    task.run(() => onSubmit(values));
+  }
+  function holdEnter(event) {
+    if (ignoresEnter && event.key === 'Enter' && event.target.matches('input, select')) {
+      event.preventDefault();
+    }
+  }
+  const kind = lastButton ? '' : isDangerous ? 'danger' : 'primary';
   return html`
-    <form class="form" onSubmit=${submit}>
+    <form class="form" onSubmit=${submit} onKeyDown=${holdEnter}>
       ${children}
-      ${error && html`<${Notice} tone="bad" role="alert" lines=${[error.message]} />`}
+      ${task.error && html`<${Notice} tone="bad" role="alert" lines=${[task.error.message]} />`}
       <div class="actions">
         ${buttons}
-        <button class="button ${isDangerous ? 'danger' : 'primary'}" disabled=${isDisabled}
-          aria-disabled=${isBusy}>${action}</button>
+        <button class="button ${kind}" disabled=${isDisabled} aria-disabled=${task.isBusy}>
+          ${action}
+        </button>
+        ${lastButton}
       </div>
     </form>`;
-}
-
-/** A form in a modal dialog. The browser keeps the focus inside, and Escape closes it. */
-export function Dialog({ title, onClose, onSubmit, buttons, ...form }) {
-  const dialog = useRef();
-  useLayoutEffect(() => dialog.current.showModal(), []);
-  const close = () => dialog.current?.close();
-  const cancel = html`<button type="button" class="button" onClick=${close}>Cancel</button>`;
-  async function submit(values) {
-    if ((await onSubmit(values)) !== Dialog.STAY) close();
-  }
-  return html`
-    <dialog ref=${dialog} aria-labelledby="dialog-title" onClose=${onClose}>
-      <h2 id="dialog-title">${title}</h2>
-      <${Form} ...${form} onSubmit=${submit} buttons=${[cancel, buttons]} />
-    </dialog>`;
-}
-
-/** What `onSubmit` returns to keep the dialog open. */
-Dialog.STAY = Symbol('stay');
-
-/** A button that shows `dialog(close)` when it is pressed. */
-export function DialogButton({ dialog, kind = '', children }) {
-  const [isOpen, setOpen] = useState(false);
-  return html`
-    <button class="button ${kind}" onClick=${() => setOpen(true)}>
-      ${children}
-    </button>
-    ${isOpen && dialog(() => setOpen(false))}`;
-}
-
-/** Deletes a topic or a group, after the user has typed its name. */
-export function DeleteDialog({ kind, name, onClose, children }) {
-  const [typed, setTyped] = useState('');
-  async function remove() {
-    await call(`${kind}/delete`, { name });
-    toast(`The ${kind} ${name} was deleted.`);
-    go(`${kind}s`);
-  }
-  return html`
-    <${Dialog} title="Delete ${name}?" action="Delete ${kind}" isDangerous
-      isDisabled=${typed !== name} onSubmit=${remove} onClose=${onClose}>
-      <p>${children}</p>
-      <${Field} label="Type the ${kind}'s name to confirm">
-        <input autocomplete="off" onInput=${(event) => setTyped(event.target.value)} />
-      <//>
-    <//>`;
-}
-
-/** A button that asks `question`, and then posts `body` to the operation `path`. */
-export function ConfirmButton({ action, question, path, body, onDone, children }) {
-  const confirm = () => call(path, body).then(onDone);
-  const dialog = (close) => html`
-    <${Dialog} title=${question} action=${action} isDangerous onSubmit=${confirm} onClose=${close}>
-      <p>${children}</p>
-    <//>`;
-  return html`<${DialogButton} dialog=${dialog}>${action}<//>`;
 }
 
 /** A field that offers these values. */

@@ -12,9 +12,10 @@ function compare(a, b) {
 
 /**
  * A column has a `title` and `show(row)`. With `by(row)` the user can sort by it. Its `kind` is a
- * class of its cells: `number`, `name` or `wide`. `empty` is shown in place of no rows.
+ * class of its cells: `number`, `name` or `wide`. `empty` is shown in place of no rows. Rows
+ * with buttons need `keyOf(row)`, so that the focus stays with its row when the list changes.
  */
-export function Table({ label, columns, rows, empty, pageSize = 50 }) {
+export function Table({ label, columns, rows, empty, keyOf, pageSize = 50 }) {
   const [order, setOrder] = useState({});
   const [wantedPage, setPage] = useState(0);
   if (!rows.length) return empty;
@@ -42,7 +43,7 @@ export function Table({ label, columns, rows, empty, pageSize = 50 }) {
         <thead><tr>${columns.map(head)}</tr></thead>
         <tbody>
           ${sorted.slice(from, to).map((row) => html`
-            <tr>
+            <tr key=${keyOf?.(row)}>
               ${columns.map(({ show, kind }) => html`<td class=${kind}>${show(row)}</td>`)}
             </tr>`)}
         </tbody>
