@@ -195,6 +195,19 @@ fn a_comparison_says_what_its_runs_really_had() {
 }
 
 #[test]
+fn a_log_that_an_editor_has_saved_is_read_alike() {
+    let site = Site::new();
+    output(site.start("run --messages 64 --hdr-log log"), 0);
+    let path = site.1.path().join("log");
+    let text = std::fs::read_to_string(&path).unwrap();
+    let messages = hdr_log::read(&path).unwrap().report.work.messages;
+    for saved in [format!("\u{feff}{text}"), format!("{text}\n"), text.replace('\n', "\r\n")] {
+        let logged = hdr_log::read(&site.1.write("saved", saved)).unwrap();
+        assert_eq!(logged.report.work.messages, messages);
+    }
+}
+
+#[test]
 fn logs_are_rounds_unless_they_overlap_in_time() {
     let site = Site::new();
     output(site.start("run --messages 64 --hdr-log log"), 0);
@@ -253,6 +266,22 @@ fn rounds_that_vary_too_much_get_no_verdict_and_their_own_exit_code() {
     std::fs::remove_file(&path).unwrap();
     output(site.start("page out"), 0);
     assert!(std::fs::read(&path).unwrap() == page, "the results make the same page again");
+}
+
+/// `broker/tests/data/stored/README.md` says how the stored results were made.
+#[test]
+fn the_results_of_release_0_6_0_make_a_page() {
+    let site = Site::new();
+    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../broker/tests/data/stored");
+    let mut tar = Command::new("tar");
+    tar.args(["-xzf", &format!("{stored}/loadgen-0.6.0.tar.gz")]).current_dir(site.1.path());
+    assert!(tar.status().unwrap().success());
+    output(site.start("page ."), 0);
+    let page = std::fs::read_to_string(site.1.path().join("index.html")).unwrap();
+    // These are a configuration, its rate at full load, its p99, and a step of its search.
+    for text in ["durability=synced", "728,000", "27.2", "631,000"] {
+        assert_has(&page, text);
+    }
 }
 
 /// Runs of a few messages vary so much that two sides with one broker are nearly never level.
