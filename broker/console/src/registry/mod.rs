@@ -65,6 +65,8 @@ const CONFLICT_PAUSE: Duration = Duration::from_millis(3);
 const WRITES_IN_A_ROW: u64 = 8;
 /// How often an idle registry reads the topic. It serves a permanently deleted id for this long.
 const TICK: Duration = Duration::from_secs(5);
+/// How often the registry looks whether its broker has started.
+const START_POLL: Duration = Duration::from_millis(100);
 /// For how long the registry parses its stored schemas in each [`TICK`], until it has seen them
 /// all.
 const AUDIT_TIME: Duration = Duration::from_millis(100);
@@ -181,8 +183,11 @@ impl RegistryService {
 
     async fn upkeep(self: Arc<Self>) {
         let mut is_needed = false;
+        // An existing topic is read as soon as the broker serves, which reserves its ids.
+        while self.node.image().is_err() {
+            sleep(START_POLL).await;
+        }
         loop {
-            sleep(TICK).await;
             self.logins.expire();
             lock(&self.refusal_lines).report();
             is_needed |= self.node.is_used()
@@ -193,6 +198,7 @@ impl RegistryService {
                 let service = self.clone();
                 let _ = self.parsers.run(move || service.audit()).await;
             }
+            sleep(TICK).await;
         }
     }
 

@@ -82,6 +82,10 @@ impl SchemasTopic {
             self.read_at = Some(now);
             let since = self.outage.as_ref().map_or(now, |it| it.since);
             self.outage = self.read().err().map(|error| ReadOutage { since, error });
+            // Older versions and other registries do not reserve their ids. If this fails, the next
+            // read tries again.
+            let highest = self.state.read().registry.highest_id;
+            let _ = self.reserve(highest);
             if let Ok(image) = self.node.image() {
                 self.state.write().registry.reserved_id = SchemaId(highest_schema_id(&image));
             }
@@ -125,10 +129,6 @@ impl SchemasTopic {
             return Ok(());
         }
         self.catch_up((self.node.clocks.now)())?;
-        // Other registries write to the topic without reserving their ids. If this fails, the next
-        // refresh tries again.
-        let highest = self.state.read().registry.highest_id;
-        let _ = self.reserve(highest);
         self.check_writable()
     }
 
