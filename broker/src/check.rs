@@ -3,6 +3,7 @@
 //! `shard`; this file prints them. It also tests the bucket of tiered storage, and reads the
 //! schema registry's topic.
 
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -114,19 +115,20 @@ fn test_bucket(
 /// Adds this command's advice to the `error` of a start at which the operating system refused
 /// something in the data directory. After any other error the directory is not touched.
 pub fn with_remedy(error: &anyhow::Error, data_dir: &Path) -> String {
-    let error = format!("{error:#}");
-    if !error.starts_with("--data-dir") || !error.contains("(os error ") {
-        return error;
-    }
-    if error.contains("Permission denied") {
-        return format!("{error}; {}", ownership_remedy(data_dir));
-    }
-    if error.contains("Read-only file system") {
-        return format!("{error}; mount a writable volume or disk there");
-    }
-    match probe::directory(data_dir).iter().find(|finding| finding.level == Severity::Fatal) {
-        Some(finding) => format!("{error}; expected {}: {}", finding.expected, finding.remedy),
-        None => error,
+    let os_error = error.downcast_ref::<serve::DataDirError>().and_then(|error| error.os_error);
+    let remedy = match os_error {
+        None => None,
+        Some(ErrorKind::PermissionDenied) => Some(ownership_remedy(data_dir)),
+        Some(ErrorKind::ReadOnlyFilesystem) => Some("mount a writable volume or disk there".into()),
+        Some(_) => {
+            let findings = probe::directory(data_dir);
+            let fatal = findings.iter().find(|finding| finding.level == Severity::Fatal);
+            fatal.map(|finding| format!("expected {}: {}", finding.expected, finding.remedy))
+        }
+    };
+    match remedy {
+        Some(remedy) => format!("{error:#}; {remedy}"),
+        None => format!("{error:#}"),
     }
 }
 

@@ -130,12 +130,6 @@ fn exit_with_usage(error: &clap::Error) -> ! {
     {
         eprintln!("ringlog: the environment has {}={value}", variable.display());
     }
-    if let Some(long) = option
-        && let Some(advice) = ringlog_config::retired_option(long, &value)
-    {
-        eprintln!("ringlog: --{long}: {advice}");
-        std::process::exit(error.exit_code());
-    }
     // `kafka-server-start.sh` takes its file without a flag.
     let word = context(ContextKind::InvalidSubcommand);
     if word.ends_with(".properties") {

@@ -32,13 +32,13 @@ mod root_files;
 mod signing_keys;
 mod steps;
 
-use std::fmt::Display;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use ringlog_cluster::membership::handle::{ClusterHandle, MembershipMessage};
 use ringlog_config::{Config, FetchPath, HttpListen, Listener, MirrorLogins};
 use ringlog_console::HttpServer;
@@ -64,6 +64,7 @@ use ringlog_partition::datadir;
 use ringlog_partition::datadir::{FileOperation, PRODUCER_HISTORIES, RootFiles};
 use ringlog_shard::fs::{DataDir, FileLock, Volume};
 use ringlog_shard::{ReactorBackend, ShardConfig, ZeroCopy, locked_memory, probe};
+use ringlog_storage::DiskError;
 use ringlog_storage::producer::history;
 use ringlog_wire::records::PartitionChangeRecord;
 
@@ -106,9 +107,27 @@ pub fn start(config: Config, clocks: Clocks) -> anyhow::Result<Server> {
     join(config, clocks)?.wait()
 }
 
+/// A start has failed because of its data directory.
+#[derive(Debug, thiserror::Error)]
+#[error("--data-dir {message}")]
+pub struct DataDirError {
+    message: String,
+    /// Present if the operating system has refused something there.
+    pub os_error: Option<io::ErrorKind>,
+}
+
 /// Attributes an error to the data directory.
-fn in_dir<E: Display>(config: &Config) -> impl Fn(E) -> anyhow::Error {
-    |error| anyhow!("--data-dir {}: {error:#}", config.data_dir.display())
+fn in_dir<E: Into<anyhow::Error>>(config: &Config) -> impl Fn(E) -> anyhow::Error {
+    |error| {
+        let error = error.into();
+        let os_code = error.chain().find_map(|cause| match cause.downcast_ref::<io::Error>() {
+            Some(error) => error.raw_os_error(),
+            None => cause.downcast_ref::<DiskError>()?.os_code,
+        });
+        let message = format!("{}: {error:#}", config.data_dir.display());
+        let os_error = os_code.map(|code| io::Error::from_raw_os_error(code).kind());
+        DataDirError { message, os_error }.into()
+    }
 }
 
 /// A broker that has its data directory and its HTTP port, and no metadata yet.
@@ -276,7 +295,7 @@ fn read_source_security(
     mirror: &Mirror,
 ) -> Result<ListenerSecurity, String> {
     let security =
-        ringlog_mirror::source::security(logins, mirror).map_err(|error| error.message)?;
+        ringlog_mirror::source::security(logins, mirror).map_err(|error| error.to_string())?;
     Ok(ListenerSecurity { tls: security.tls, credentials: security.credentials })
 }
 

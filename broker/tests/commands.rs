@@ -397,7 +397,7 @@ fn times_are_read_and_written() {
     let before = now_ms();
     let ago = time::parse("2h").expect("a duration");
     assert!((before..=now_ms()).contains(&(ago + 7_200_000)));
-    for bad in ["2100-02-29", "2026-13-01", "2026-01-01T24:00", "-5", "h", "", "1.5h"] {
+    for bad in ["2100-02-29", "2026-13-01", "2026-01-01T24:00", "-5", "h", "", "5M"] {
         assert!(time::parse(bad).is_err(), "{bad}");
     }
     assert_eq!([time::format(-1), time::format(i64::MAX)], ["-1", "9223372036854775807"]);

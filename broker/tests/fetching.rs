@@ -7,7 +7,6 @@ use crate::common::client::{Client, Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch, batch_of_size};
 use crate::common::{Broker, LONG_MS, Options, eventually, wait_until};
-use ringlog_client::Connection;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::ErrorCode::{FencedLeaderEpoch, OffsetOutOfRange, UnknownLeaderEpoch};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
@@ -391,7 +390,7 @@ fn readers_who_read_nothing_leave_the_disk_to_others() {
     wait_until("the end of a connection that holds the read memory", || {
         for (client, request) in &mut lazy {
             // Sending fails once the broker has closed the connection.
-            _ = Connection::send(client, &fetch::API, 12, |out| request.write(12, out));
+            _ = client.try_send("test", &fetch::API, 12, |out| request.write(12, out));
         }
         let labels = [("resource", "response_memory")];
         scrape_fresh(&broker).sum("ringlog_refusals_total", &labels) > 0.0

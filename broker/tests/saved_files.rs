@@ -153,7 +153,8 @@ fn schemas_and_messages_are_stored_as_from_the_clean_file() {
 fn only_the_mark_and_the_line_ends_of_a_text_are_removed() {
     let broker = Broker::start();
     let cli = Cli::of(&broker);
-    let cases: [(&str, &[u8], &[&[u8]]); 4] = [
+    type Case<'a> = (&'a str, &'a [u8], &'a [&'a [u8]]);
+    let cases: [Case; 4] = [
         ("whole", b"\xef\xbb\xbf\xff\r\n\0\r\n\r\n", &[b"\xef\xbb\xbf\xff\r\n\0\r\n\r\n"]),
         ("json", br#"{"value": "\ufeffa\r\n"}"#, &[b"\xef\xbb\xbfa\r\n"]),
         ("lines", b"\xff\r\xfe\n\0\n", &[b"\xff\r\xfe", b"\0"]),

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use ringlog_client::Connection;
 use ringlog_client::requests;
+use ringlog_client_core::Greeting;
 use ringlog_partition::tier::backup::{Backup, METADATA_KEY, offsets_key};
 use ringlog_testkit::http;
 use ringlog_wire::ErrorCode;
@@ -135,11 +137,11 @@ impl Node {
     }
 
     fn log_in(&self, user: &str, hash: ScramHash) -> Client {
-        let login = SaslCredentials::of_password(SaslMechanism::Scram(hash), user, PASSWORD.into());
-        let mut client = Client::connect(sasl_address(self.address));
-        client.ask_versions(3).unwrap();
-        client.log_in(&Arc::new(login)).unwrap();
-        client
+        let user = SaslCredentials::of_password(SaslMechanism::Scram(hash), user, PASSWORD.into());
+        let stream = Client::connect(sasl_address(self.address)).stream;
+        let login = Some(ringlog_client::login(Arc::new(user)));
+        let greeting = Greeting { login, ..Greeting::default() };
+        Client::over(Connection::open(stream, greeting, Default::default()).unwrap().stream)
     }
 
     fn registry(&self) -> Rest {

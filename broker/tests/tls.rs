@@ -205,7 +205,7 @@ fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
 
     let stranger = Site::new().authority.client(None);
     let bootstrap = BootstrapServers::new(&broker.address.to_string()).with_tls(Some(stranger));
-    let told = ringlog_client::BrokerClient::connect(&bootstrap).unwrap_err().message;
+    let told = ringlog_client::BrokerClient::connect(&bootstrap).unwrap_err().to_string();
     assert!(told.contains("trust store") && !told.contains("start one"), "{told}");
 }
 

@@ -191,14 +191,13 @@ fn an_error_names_the_line_the_variable_or_the_flag_that_gave_the_value() {
 }
 
 #[test]
-fn a_retired_value_is_refused_with_advice_wherever_it_is_given() {
+fn a_wrong_value_is_refused_with_the_right_ones_wherever_it_is_given() {
     let assert_advises = |command: &mut Command, advice: &str| {
         let (code, _, err) = outputs(command);
         assert!(code != 0 && err.contains(advice), "{code}: {err}");
     };
     let dir = Dir::fresh();
-    for (long, value, advice) in
-        [("io", "direct", "--journal-size 0"), ("durability", "memory", "`memory` is retired")]
+    for (long, value, advice) in [("io", "direct", "buffered"), ("durability", "memory", "synced")]
     {
         let variable = format!("RINGLOG_{}", long.to_uppercase());
         assert_advises(&mut with_file(&dir, &format!("{long} = '{value}'"), &[]), advice);
@@ -206,7 +205,7 @@ fn a_retired_value_is_refused_with_advice_wherever_it_is_given() {
         assert_advises(with_file(&dir, "", &[]).env(variable, value), advice);
     }
     let setting = ["--set", "ringlog.durability=memory"];
-    assert_advises(&mut with_file(&dir, "", &setting), "`memory` is retired");
+    assert_advises(&mut with_file(&dir, "", &setting), "written, synced");
 }
 
 #[test]

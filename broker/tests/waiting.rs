@@ -317,7 +317,7 @@ fn an_oversized_request_behind_unread_responses_gives_up_its_turn() {
     broker.client().append(&topic, 0, batch_of_size(12_000_000));
     let mut deaf = broker.client();
     deaf.send(&fetch::API, 12, &large_fetch(&topic, 0));
-    (*deaf).send(&fetch::API, 12, |body| body.extend(vec![0; 20_000_000])).unwrap();
+    deaf.try_send("test", &fetch::API, 12, |body| body.extend(vec![0; 20_000_000])).unwrap();
     let mut honest = broker.client();
     honest.stream.socket.set_write_timeout(Some(TIMEOUT)).unwrap();
     honest.append(&topic, 0, batch_of_size(20_000_000));

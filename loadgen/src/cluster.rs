@@ -3,12 +3,13 @@
 //! The partitions of all topics are numbered consecutively, and the rest of this crate knows a
 //! partition by that *number*. With one topic, it equals the partition's index.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 
 use ringlog_client::{SecurityConfig, requests};
+use ringlog_client_core::{BrokerAddresses, Leaders, TopicNews, advertised_address};
 use ringlog_wire::api::metadata::{self, MetadataResponse};
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -50,25 +51,21 @@ impl RunTopic {
 /// What can change during a run.
 #[derive(Debug, Default)]
 pub struct LeaderView {
-    /// The leader of each partition.
+    /// The leader of each partition, by its number.
     pub leaders: Vec<i32>,
-    /// The leader epoch of each partition. A broker that reports a lower one is behind.
-    epochs: Vec<i32>,
-    /// The address of each broker, by its id.
-    pub addresses: BTreeMap<i32, String>,
+    /// What the brokers have told, from which `leaders` follows.
+    told: Leaders,
+    pub addresses: BrokerAddresses<String>,
     /// Why the run has to stop, if a watcher has found a reason.
     pub failure: Option<String>,
     /// How often workers have asked for new metadata.
     refreshes_wanted: u64,
     is_over: bool,
-    /// The address that has last answered [`Cluster::connect_to_any`].
-    last_good: Option<String>,
 }
 
 /// The brokers and topics of a run.
 #[derive(Debug, Default)]
 pub struct Cluster {
-    bootstrap: Vec<String>,
     security: SecurityConfig,
     pub topics: Vec<RunTopic>,
     by_name: HashMap<String, usize>,
@@ -83,8 +80,10 @@ pub struct Cluster {
 impl Cluster {
     /// A cluster of which only the bootstrap addresses are known.
     pub fn new(options: &RunOptions) -> Cluster {
+        let bootstrap = options.bootstrap_server.split(',').map(|address| address.trim().into());
+        let addresses = BrokerAddresses::new(bootstrap.collect());
         Cluster {
-            bootstrap: options.bootstrap_server.split(',').map(|it| it.trim().into()).collect(),
+            view: Mutex::new(LeaderView { addresses, ..LeaderView::default() }),
             security: options.command_config.clone().unwrap_or_default(),
             ..Cluster::default()
         }
@@ -149,7 +148,7 @@ impl Cluster {
     /// # Errors
     /// The broker's address is not known, or connecting or logging in fails.
     pub fn connect(&self, broker: i32) -> Result<ControlConnection, Error> {
-        let address = self.view().addresses.get(&broker).cloned();
+        let address = self.view().addresses.advertised().get(&broker).cloned();
         let unknown = || Error::Refused(format!("broker {broker}"), ErrorCode::LeaderNotAvailable);
         self.connect_to(&address.ok_or_else(unknown)?)
     }
@@ -168,14 +167,11 @@ impl Cluster {
     /// # Errors
     /// No broker can be connected to. The error is that of the first one tried.
     pub fn connect_to_any(&self) -> Result<ControlConnection, Error> {
-        let view = self.view();
-        let first = view.last_good.as_ref().unwrap_or(&self.bootstrap[0]).clone();
-        let all = self.bootstrap.iter().chain(view.addresses.values());
-        let others: BTreeSet<String> = all.filter(|address| **address != first).cloned().collect();
-        drop(view);
+        let candidates = self.view().addresses.candidates();
+        let (first, others) = candidates.split_first().expect("there is a bootstrap address");
         let another = |error| others.iter().find_map(|it| self.connect_to(it).ok()).ok_or(error);
-        let control = self.connect_to(&first).or_else(another)?;
-        self.view().last_good = Some(control.peer().into());
+        let control = self.connect_to(first).or_else(another)?;
+        self.view().addresses.answered(control.peer().into());
         Ok(control)
     }
 
@@ -192,14 +188,17 @@ impl Cluster {
             control.call(&metadata::API, &requests::metadata(names, false))?;
         check(response.error_code, || format!("Metadata at {}", control.peer()))?;
         let brokers = response.brokers.iter();
-        let addresses = brokers.map(|it| (it.node_id, format!("{}:{}", it.host, it.port)));
+        let addresses =
+            brokers.map(|it| (it.node_id, advertised_address(&it.host, it.port).to_string()));
         self.view().addresses.extend(addresses);
         Ok(response)
     }
 
     /// Whether the first broker has a setting that only Ringlog knows.
     pub fn is_ringlog(&self) -> bool {
-        let Some(broker) = self.view().addresses.keys().next().copied() else { return false };
+        let Some(broker) = self.view().addresses.advertised().keys().next().copied() else {
+            return false;
+        };
         let ask =
             |mut control: ControlConnection| control.settings(RESOURCE_BROKER, &broker.to_string());
         let settings = self.connect(broker).and_then(ask).unwrap_or_default();
@@ -217,9 +216,7 @@ impl Cluster {
             self.by_id.insert(id, self.topics.len());
             self.topics.push(RunTopic { name, id, partitions, replicas });
         }
-        let mut view = self.view();
-        view.leaders = vec![NO_LEADER; self.partitions()];
-        view.epochs = vec![-1; self.partitions()];
+        self.view().leaders = vec![NO_LEADER; self.partitions()];
     }
 
     /// Asks one broker for the leaders.
@@ -233,14 +230,12 @@ impl Cluster {
                 view.failure = Some(format!("topic {} was deleted and created again", topic.name));
                 continue;
             }
-            for partition in &told.partitions {
-                let Some(number) = topic.number(partition.partition_index) else { continue };
-                if partition.leader_epoch >= view.epochs[number] {
-                    let has_changed = view.leaders[number] != partition.leader_id;
-                    view.leaders[number] = partition.leader_id;
-                    view.epochs[number] = partition.leader_epoch;
-                    self.changes.fetch_add(has_changed.into(), Ordering::Relaxed);
+            if view.told.update(told) != TopicNews::Unchanged {
+                for number in topic.partitions.clone() {
+                    let leader = view.told.get(&topic.name, topic.index(number));
+                    view.leaders[number] = leader.map_or(NO_LEADER, |leader| leader.id);
                 }
+                self.changes.fetch_add(1, Ordering::Relaxed);
             }
         }
         Ok(())

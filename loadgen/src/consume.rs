@@ -6,6 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ringlog_client_core::{FetchSession, SessionRequest};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{
     API, AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
@@ -30,15 +31,14 @@ pub mod reader;
 struct FetchRoute {
     broker: i32,
     link: BrokerLink,
-    session: FetchSession,
+    session: RouteSession,
     retry_at: Nanos,
 }
 
 #[derive(Default)]
-struct FetchSession {
-    id: i32,
-    /// With epoch 0, the next fetch names all partitions and replaces the session.
-    epoch: i32,
+struct RouteSession {
+    /// The offsets that the broker knows, by the positions of the readers.
+    offsets: FetchSession<usize, i64>,
     /// The positions of the session's readers in the consumer.
     readers: Vec<usize>,
     /// Those of them that have moved since the last fetch.
@@ -109,7 +109,7 @@ impl Consumer {
                 self.routes.push(FetchRoute {
                     broker,
                     link,
-                    session: FetchSession::default(),
+                    session: RouteSession::default(),
                     retry_at: 0,
                 });
             }
@@ -119,17 +119,12 @@ impl Consumer {
         for FetchRoute { broker, link, session, .. } in &mut self.routes {
             let readers: Vec<usize> =
                 (0..leaders.len()).filter(|it| leaders[*it] == *broker).collect();
-            session.readers.sort_unstable();
             if readers != session.readers {
                 // The fetch in flight may wait for other partitions, or at a broker that hangs.
                 link.close(cx);
-                let waits_since = since.filter(|_| !readers.is_empty());
-                *session = FetchSession {
-                    id: session.id,
-                    readers,
-                    waits_since,
-                    ..FetchSession::default()
-                };
+                session.waits_since = since.filter(|_| !readers.is_empty());
+                session.readers = readers;
+                session.begin_again();
             }
         }
     }
@@ -192,7 +187,7 @@ impl LoadClient for Consumer {
         }
         for FetchRoute { link, session, retry_at, .. } in &mut self.routes {
             if link.take_loss() {
-                session.epoch = 0;
+                session.begin_again();
             }
             if cx.now < *retry_at {
                 cx.wake_at(*retry_at);
@@ -200,7 +195,7 @@ impl LoadClient for Consumer {
                 session.waits_since.get_or_insert(cx.now);
                 if link.can_send(cx) {
                     let request = session.next_request(cx, &self.state.readers);
-                    link.send(cx.now, &API, |version, out| request.write(version, out));
+                    link.send(cx.instant, &API, |version, out| request.write(version, out));
                 }
             }
             link.flush(cx);
@@ -234,7 +229,7 @@ impl LoadClient for Consumer {
         })?;
         for (what, code) in errors {
             link.refused(cx, &format!("read {what}"), code)?;
-            session.epoch = 0;
+            session.begin_again();
             *retry_at = cx.now + RETRY_PAUSE;
         }
         Ok(())
@@ -256,23 +251,26 @@ impl LoadClient for Consumer {
     }
 }
 
-impl FetchSession {
+impl RouteSession {
+    /// Has the next fetch name all partitions, and replace the broker's session.
+    fn begin_again(&mut self) {
+        drop(self.offsets.reset());
+        self.moved.clone_from(&self.readers);
+    }
+
     fn next_request(
         &mut self,
         cx: &WorkerContext<'_>,
         readers: &[PartitionReader],
     ) -> FetchRequest {
-        if self.epoch == 0 {
-            // Without a session, the first partitions could fill every response.
-            self.readers.rotate_left(1);
-            self.moved.clone_from(&self.readers);
-        }
+        let changes = self.moved.drain(..).map(|at| (at, Some(readers[at].position)));
+        let SessionRequest { id, epoch, named, .. } = self.offsets.request(changes);
         let options = &cx.options.consuming;
-        let by_topic = cx.cluster.by_topic(&self.moved, |it| readers[*it].partition);
+        let by_topic = cx.cluster.by_topic(&named, |(at, _)| readers[*at].partition);
         let topics = by_topic.map(|(topic, own)| {
-            let partitions = own.iter().map(|it| FetchPartition {
-                partition: topic.index(readers[*it].partition),
-                fetch_offset: readers[*it].position,
+            let partitions = own.iter().map(|(at, offset)| FetchPartition {
+                partition: topic.index(readers[*at].partition),
+                fetch_offset: *offset,
                 partition_max_bytes: options.partition_max_bytes as i32,
                 ..FetchPartition::default()
             });
@@ -282,18 +280,16 @@ impl FetchSession {
                 partitions: partitions.collect(),
             }
         });
-        let request = FetchRequest {
+        FetchRequest {
             max_wait_ms: options.max_wait_ms.into(),
             min_bytes: options.min_bytes as i32,
             max_bytes: options.fetch_max_bytes as i32,
             isolation_level: options.isolation.code(),
-            session_id: self.id,
-            session_epoch: self.epoch,
+            session_id: id,
+            session_epoch: epoch,
             topics: topics.collect(),
             ..FetchRequest::default()
-        };
-        self.moved.clear();
-        request
+        }
     }
 }
 
@@ -302,7 +298,7 @@ impl ConsumerState {
     fn take_response(
         &mut self,
         cx: &mut WorkerContext<'_>,
-        session: &mut FetchSession,
+        session: &mut RouteSession,
         sent: SentRequest,
         body: &[u8],
     ) -> Result<Vec<(String, ErrorCode)>, Error> {
@@ -310,8 +306,7 @@ impl ConsumerState {
         if !response.error_code().is_none() {
             return Ok(vec![("the topic".into(), response.error_code())]);
         }
-        session.id = response.session_id();
-        session.epoch = if session.id == 0 { 0 } else { session.epoch % i32::MAX + 1 };
+        session.offsets.answered(response.session_id());
         // The view only counts aborted transactions. Few responses have any.
         let has_aborted =
             response.topics().flat_map(|it| it.partitions()).any(|it| it.aborted_count > 0);

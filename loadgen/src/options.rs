@@ -9,6 +9,7 @@ use clap::{ArgAction, Parser, ValueEnum};
 use ringlog_client::SecurityConfig;
 use ringlog_shard::placement::Cpus;
 use ringlog_wire::batch::Compression;
+use ringlog_wire::text::parse_size;
 
 use crate::error::Error;
 use crate::machine::{is_local, load_cores};
@@ -79,7 +80,7 @@ pub struct RunOptions {
     /// Benchmark. Options override its values
     pub workload: Option<String>,
     /// The addresses of one or more brokers, separated by commas
-    #[arg(long, alias = "bootstrap", env = "RINGLOG_BOOTSTRAP_SERVER")]
+    #[arg(long, env = "RINGLOG_BOOTSTRAP_SERVER")]
     #[arg(default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
     #[arg(visible_alias = "bootstrap.servers")]
     pub bootstrap_server: String,
@@ -107,7 +108,7 @@ pub struct RunOptions {
     #[arg(long, default_value_t = 60.0, value_name = "TIME", value_parser = parse_seconds)]
     pub timeout: f64,
     /// Stop before a broker's disk has less free space than this. 0 turns the check off
-    #[arg(long, default_value = "2G", value_name = "BYTES", value_parser = parse_amount)]
+    #[arg(long, default_value_t = 2_000_000_000, value_name = "BYTES", value_parser = parse_size)]
     pub keep_free: u64,
     /// Flush the file systems of brokers on this machine before and after the run. That tells the
     /// disks' bytes for each byte of records, and whether the disks could bear the rate for ever
@@ -123,7 +124,7 @@ pub struct RunOptions {
     #[arg(long, value_name = "COUNT", conflicts_with = "cpus")]
     pub workers: Option<usize>,
     /// Run one worker on each of these CPUs, such as 1 or 4-7,12
-    #[arg(long, alias = "cpu", value_name = "LIST", value_parser = parse_cpus)]
+    #[arg(long, value_name = "LIST", value_parser = parse_cpus)]
     pub cpus: Option<CpuList>,
     /// Poll without sleeping for this long before a message is due. Otherwise the time to wake up
     /// counts as latency [default: 1500 with --cpus, and otherwise 0]
@@ -215,14 +216,14 @@ pub struct TopicOptions {
 #[derive(Clone, Debug, clap::Args)]
 pub struct ProducerOptions {
     /// The number of producers. Each has one connection to each leader
-    #[arg(long, alias = "connections", default_value_t = 4)]
+    #[arg(long, default_value_t = 4)]
     pub producers: usize,
     /// Messages per second of all producers, such as 500k. Each message is due at a random time,
     /// from which its latency counts. With 0, the producers send as fast as the broker answers
     #[arg(long, default_value_t = 0, value_parser = parse_amount)]
     pub rate: u64,
     /// The size of each message's value, such as 100 or 1k
-    #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = parse_size)]
+    #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = parse_length)]
     #[arg(visible_alias = "record-size")]
     pub message_bytes: usize,
     /// The values: json, random, random:FRACTION with zeros for the rest, or a file with one
@@ -256,11 +257,11 @@ pub struct ProducerOptions {
     #[arg(visible_alias = "linger.ms", alias = "queue.buffering.max.ms")]
     pub linger_ms: f64,
     /// The size at which a batch is full
-    #[arg(long, default_value_t = 16_384, value_name = "BYTES", value_parser = parse_size)]
+    #[arg(long, default_value_t = 16_384, value_name = "BYTES", value_parser = parse_length)]
     #[arg(visible_alias = "batch.size")]
     pub batch_bytes: usize,
     /// How much a producer holds that is not acknowledged. Later messages wait, as `send()` would
-    #[arg(long, default_value_t = 32 << 20, value_name = "BYTES", value_parser = parse_size)]
+    #[arg(long, default_value_t = 32 << 20, value_name = "BYTES", value_parser = parse_length)]
     #[arg(visible_alias = "buffer.memory")]
     pub buffer_bytes: usize,
     /// Send batches of exactly this many messages, which all become due at once
@@ -292,7 +293,7 @@ pub struct ConsumerOptions {
     #[arg(long)]
     pub from: Option<StartPosition>,
     /// Write this much before the run, such as 10G, so that the groups begin that far behind
-    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = parse_amount)]
+    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = parse_size)]
     pub backlog: u64,
     /// Without producers, read the same messages again and again
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -303,15 +304,15 @@ pub struct ConsumerOptions {
     #[arg(visible_alias = "auto.commit.interval.ms")]
     pub commit_ms: u32,
     /// The most that one fetch returns
-    #[arg(long, default_value_t = 50 << 20, value_name = "BYTES", value_parser = parse_size)]
+    #[arg(long, default_value_t = 50 << 20, value_name = "BYTES", value_parser = parse_length)]
     #[arg(visible_alias = "fetch.max.bytes")]
     pub fetch_max_bytes: usize,
     /// The most that one fetch returns for each partition
-    #[arg(long, default_value_t = 1 << 20, value_name = "BYTES", value_parser = parse_size)]
+    #[arg(long, default_value_t = 1 << 20, value_name = "BYTES", value_parser = parse_length)]
     #[arg(visible_alias = "max.partition.fetch.bytes")]
     pub partition_max_bytes: usize,
     /// The broker lets a fetch wait until it has this much
-    #[arg(long, default_value_t = 1, value_name = "BYTES", value_parser = parse_size)]
+    #[arg(long, default_value_t = 1, value_name = "BYTES", value_parser = parse_length)]
     #[arg(visible_alias = "fetch.min.bytes")]
     pub min_bytes: usize,
     /// The longest time for which the broker lets a fetch wait
@@ -581,7 +582,7 @@ pub fn parse_cpus(text: &str) -> anyhow::Result<CpuList> {
     Ok(CpuList(cpus.into_iter().collect()))
 }
 
-/// Parses a number with an optional decimal unit, such as `1.5M`, and rounds it.
+/// Parses a count or a rate with an optional decimal unit, such as `1.5M`, and rounds it.
 ///
 /// # Errors
 /// The text is not such a number, or the amount is neither 0 nor from 1 to below 1e15.
@@ -594,8 +595,8 @@ pub fn parse_amount(text: &str) -> anyhow::Result<u64> {
     }
 }
 
-fn parse_size(text: &str) -> anyhow::Result<usize> {
-    Ok(parse_amount(text)?.try_into()?)
+fn parse_length(text: &str) -> anyhow::Result<usize> {
+    Ok(parse_size(text)?.try_into()?)
 }
 
 /// Parses `KEY=VALUE`.

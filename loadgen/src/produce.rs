@@ -196,7 +196,7 @@ impl Producer {
         for (route, destination) in self.routes.iter_mut().zip(&accumulator.destinations) {
             let batches = || route.in_flight.iter().flatten();
             since = batches().map(|batch| batch.begun_at).fold(since, Nanos::min);
-            if route.link.waits_since().is_some_and(|at| at + SILENCE_MAX < cx.now) {
+            if route.link.waits_since().is_some_and(|at| cx.nanos_at(at) + SILENCE_MAX < cx.now) {
                 cx.cluster.want_refresh();
                 let leader = |batch: &ProducerBatch| cx.leaders[partitions.start + batch.partition];
                 if batches().map(leader).any(|it| it != destination.broker && it != NO_LEADER) {
@@ -220,7 +220,7 @@ impl Producer {
                 }
                 let request = link.can_send(cx).then(|| state.next_request(cx.now, position));
                 let Some(mut request) = request.filter(|it| !it.is_empty()) else { break };
-                link.send(cx.now, &API, |version, out| {
+                link.send(cx.instant, &API, |version, out| {
                     state.encode(cx, &mut request, version, out)
                 });
                 in_flight.push_back(request);

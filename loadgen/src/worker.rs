@@ -112,6 +112,8 @@ pub struct WorkerContext<'a> {
     /// The start in nanoseconds since the Unix epoch.
     pub unix_start: u64,
     pub now: Nanos,
+    /// The same moment as `now`.
+    pub instant: Instant,
     /// When the warm-up ends.
     pub begin_at: Nanos,
     /// No message is due from this time on.
@@ -134,7 +136,13 @@ pub struct WorkerContext<'a> {
 impl WorkerContext<'_> {
     /// Updates `now`.
     pub fn read_clock(&mut self) {
-        self.now = self.start.elapsed().as_nanos() as Nanos;
+        self.instant = Instant::now();
+        self.now = self.nanos_at(self.instant);
+    }
+
+    /// The time of the run at `instant`.
+    pub fn nanos_at(&self, instant: Instant) -> Nanos {
+        (instant - self.start).as_nanos() as Nanos
     }
 
     /// Asks for a step of the current client at this time or earlier.
@@ -202,6 +210,7 @@ impl<'a> Worker<'a> {
             start: Instant::now(),
             unix_start: 0,
             now: 0,
+            instant: Instant::now(),
             begin_at,
             stop_at: options.seconds().map_or(NEVER, |seconds| begin_at + nanos(seconds)),
             drain: nanos(options.drain),

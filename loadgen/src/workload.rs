@@ -160,7 +160,8 @@ fn read(name: &str) -> anyhow::Result<WorkloadFile> {
             anyhow!("{error}. `ringlog-loadgen workloads` lists the built-in workloads")
         })?,
     };
-    if name.ends_with(".yaml") || name.ends_with(".yml") {
+    let extension = Path::new(name).extension().unwrap_or_default();
+    if extension.eq_ignore_ascii_case("yaml") || extension.eq_ignore_ascii_case("yml") {
         let always = openmessaging::words(&text, Path::new(name))?;
         return Ok(WorkloadFile { always, ..WorkloadFile::default() });
     }

@@ -245,7 +245,7 @@ fn rounds_that_vary_too_much_get_no_verdict_and_their_own_exit_code() {
     let site = Site::new();
     output(site.start("run --messages 64 --message-bytes 1k --hdr-log log"), 0);
     let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
-    assert_eq!(logged.report.settings.get("message-bytes"), Some("1000"));
+    assert_eq!(logged.report.settings.get("message-bytes"), Some("1024"));
     let mut files = String::new();
     let p99s = [311, 337, 340, 350, 3009, 2008, 2009, 2010, 2012, 2013];
     for (round, p99_ms) in p99s.into_iter().enumerate() {

@@ -90,7 +90,7 @@ fn transactions_are_committed_and_read() {
 #[test]
 fn groups_catch_up_with_a_backlog_or_read_it_again_and_again() {
     let broker = Broker::start(1);
-    let report = run(&broker, "backlog --backlog 1M --partitions 2 --messages 64 --verify");
+    let report = run(&broker, "backlog --backlog 1000000 --partitions 2 --messages 64 --verify");
     assert!((1000..1070).contains(&report.counts.verification.unwrap().verified));
     assert_eq!(report.end_to_end_latency.unwrap().count, 64);
     assert!(report.caught_up_seconds.is_some());

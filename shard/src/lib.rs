@@ -67,5 +67,5 @@ pub use reactor::{Pipe, Reactor};
 pub use service::{CloseReason, ConnId, Service, ShardId};
 pub use start::{ShardSender, ShardsHandle, StartError, run};
 pub use stats::{ReactorStats, SentBytes};
-pub use stream::MaybeTlsStream;
+pub use stream::{HandshakeError, MaybeTlsStream};
 pub use uring::LentBuffer;

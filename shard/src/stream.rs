@@ -29,6 +29,11 @@ struct TlsSession {
     unread: std::ops::Range<usize>,
 }
 
+/// What an error of [`MaybeTlsStream::open`] wraps if the socket was connected, but TLS has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("the TLS handshake failed: {0}")]
+pub struct HandshakeError(io::Error);
+
 impl<S: Read + Write> MaybeTlsStream<S> {
     /// A stream without TLS.
     pub fn plain(socket: S) -> MaybeTlsStream<S> {
@@ -50,9 +55,9 @@ impl<S: Read + Write> MaybeTlsStream<S> {
         let mut session = tls.connection(host.trim_matches(['[', ']']))?;
         session.set_buffer_limit(Some(BUFFER_BYTES));
         while session.is_handshaking() {
-            session.complete_io(&mut socket).map_err(|error| {
-                io::Error::new(error.kind(), format!("the TLS handshake failed: {error}"))
-            })?;
+            session
+                .complete_io(&mut socket)
+                .map_err(|error| io::Error::new(error.kind(), HandshakeError(error)))?;
         }
         let tls = TlsSession { session, input: vec![0; BUFFER_BYTES], unread: 0..0 };
         Ok(MaybeTlsStream { socket, tls: Some(Box::new(tls)) })

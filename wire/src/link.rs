@@ -19,13 +19,9 @@ use crate::api::Api;
 use crate::frame::FRAME_BYTES_MAX;
 
 /// The key and the versions of a link. The key is "RL" in ASCII, far from those of Kafka's vendors.
-/// Version 0 had no `headers_crc`. A broker that has only that version replicates by Fetch.
-/// Version 2 adds [`StreamAction::Received`].
+/// Brokers without a common version replicate by Fetch.
 pub const API: Api =
-    Api { key: 0x524c, name: "PeerLink", min: 1, max: 2, advertised_min: 1, flexible_from: 0 };
-
-/// The first version of [`API`] that has [`StreamAction::Received`].
-pub const RECEIPTS_VERSION: i16 = 2;
+    Api { key: 0x524c, name: "PeerLink", min: 2, max: 2, advertised_min: 2, flexible_from: 0 };
 
 /// The most entries in one [`FollowerReport`].
 pub const ENTRIES_MAX: usize = 1024;

@@ -47,8 +47,33 @@ pub fn split_before(text: &str, is_end: impl Fn(char) -> bool) -> (&str, &str) {
     (prefix(text, at), after(text, at))
 }
 
+/// A text is no size.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a size such as 512M or 4G, found {0:?}")]
+pub struct InvalidSize(String);
+
+/// Reads a number of bytes such as `512M`, `1.5G`, `1Gi` or `4096`. All units are powers of 1024.
+///
+/// # Errors
+/// The text is no number with a known unit, or the size overflows 64 bits.
+pub fn parse_size(text: &str) -> Result<u64, InvalidSize> {
+    let parser = parse_size::Config::new().with_binary();
+    parser.parse_size(text.trim()).map_err(|_| InvalidSize(text.into()))
+}
+
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn every_unit_of_a_size_is_a_power_of_1024() {
+        for text in ["1Gi", "1G", "1g", "1GB", "1024Mi", "1048576K", "1GiB", " 1073741824 "] {
+            assert_eq!(super::parse_size(text), Ok(1 << 30), "{text}");
+        }
+        assert_eq!(super::parse_size("1.5k"), Ok(1536));
+        for text in ["", "G", "-1", "1,5G", "lots", "1X", "99999999T"] {
+            assert!(super::parse_size(text).is_err(), "{text}");
+        }
+    }
+
     use super::*;
 
     #[test]

@@ -1,5 +1,7 @@
-//! Finds `throttle_time_ms` in an encoded response, so that a broker can set it in one place for
-//! all APIs (KIP-219).
+//! Finds `throttle_time_ms` in an encoded response, so that a broker can set it and a client can
+//! read it in one place for all APIs (KIP-219).
+
+use std::time::Duration;
 
 use crate::api::api_versions::ApiVersion;
 use crate::api::produce::TopicProduceResponse;
@@ -15,6 +17,19 @@ pub fn field<'a>(api: &Api, version: i16, frame: &'a mut [u8]) -> Option<&'a mut
     let (_, body) = header::parse_response(api, version, frame.get(frame::SIZE_BYTES..)?).ok()?;
     let at = frame.len() - body.len() + position(api, version, body)?;
     frame.get_mut(at..)?.first_chunk_mut()
+}
+
+/// The throttle time in the `body` of a response. It is zero for an API that only nodes use.
+pub fn time(api: &Api, version: i16, body: &[u8]) -> Duration {
+    // In Produce the field is the last but for the tags, and finding it means decoding all results.
+    // Nearly always it is zero and there are no tags, which shows in the last bytes.
+    let tail_bytes = size_of::<i32>() + usize::from(api.is_flexible(version));
+    if api.key == api::produce::API.key && body.ends_with(&[0; 5][..tail_bytes]) {
+        return Duration::ZERO;
+    }
+    let at = api::find(api.key).and_then(|api| position(api, version, body));
+    let field = at.and_then(|at| body.get(at..)?.first_chunk());
+    Duration::from_millis(field.map_or(0, |field| i32::from_be_bytes(*field).max(0) as u64))
 }
 
 /// The field's position in a response's body.
@@ -57,6 +72,6 @@ fn position(api: &Api, version: i16, body: &[u8]) -> Option<usize> {
 /// The position after the value of type `T` that begins at `start`.
 fn after<T: Wire>(form: FieldEncoding, body: &[u8], start: usize) -> Option<usize> {
     let mut input = Reader::new(body.get(start..)?);
-    T::decode(form, &mut input).ok()?;
+    T::skip(form, &mut input).ok()?;
     Some(body.len() - input.remaining())
 }

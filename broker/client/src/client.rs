@@ -1,29 +1,26 @@
 //! A client of one broker. It sends one request at a time, in the newest version that both sides
 //! support, and explains failures to the user of a command.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlog_shard::MaybeTlsStream;
+use ringlog_client_core::{Failure, Greeting, advertised_address};
 use ringlog_shard::tls::ClientTls;
-use ringlog_wire::Address;
+use ringlog_shard::{HandshakeError, MaybeTlsStream};
 use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::message::Message;
 use ringlog_wire::sasl::login::SaslCredentials;
 
-use crate::connection::{CallError, Connection, FailureCause, open_stream};
-use crate::error::{Error, ErrorKind, Result, check};
+use crate::connection::{CallError, Connection, FailureCause, ResponseLimits, login, open_stream};
+use crate::error::{Advice, Error, ErrorKind, Result};
 use crate::security::SecurityConfig;
 
 /// The default of [`BootstrapServers::with_timeout`].
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The size in bytes of the buffer through which a response is read.
-const BUFFER_BYTES: usize = 64 << 10;
-const NOT_KAFKA: &str = "the response is not in Kafka's protocol";
 
 /// The addresses of some brokers, and what their listener demands of a client.
 #[derive(Clone, Debug)]
@@ -35,8 +32,7 @@ pub struct BootstrapServers {
     credentials: Option<Arc<SaslCredentials>>,
     client_id: String,
     shortcut: Option<(String, SocketAddr)>,
-    /// The most bytes and array elements of a response, if the brokers are not trusted.
-    response_limits: Option<(u32, usize)>,
+    response_limits: ResponseLimits,
 }
 
 impl BootstrapServers {
@@ -49,7 +45,7 @@ impl BootstrapServers {
             credentials: None,
             client_id: "ringlog".into(),
             shortcut: None,
-            response_limits: None,
+            response_limits: ResponseLimits::default(),
         }
     }
 
@@ -87,7 +83,8 @@ impl BootstrapServers {
     /// Sets the most bytes and array elements of a response, for brokers that are not trusted.
     #[must_use]
     pub fn with_response_limits(self, bytes_max: u32, elements_max: usize) -> BootstrapServers {
-        BootstrapServers { response_limits: Some((bytes_max, elements_max)), ..self }
+        let response_limits = ResponseLimits { bytes_max, elements_max: Some(elements_max) };
+        BootstrapServers { response_limits, ..self }
     }
 
     /// The TLS and the login of each connection.
@@ -106,6 +103,11 @@ impl BootstrapServers {
         self.at(others.fold(self.addresses.clone(), |all, other| format!("{all},{other}")))
     }
 
+    /// Each `HOST:PORT`.
+    pub(crate) fn each_address(&self) -> impl Iterator<Item = &str> {
+        self.addresses.split(',').map(str::trim).filter(|address| !address.is_empty())
+    }
+
     /// Another broker of the same cluster.
     #[must_use]
     pub fn at(&self, address: String) -> BootstrapServers {
@@ -115,7 +117,7 @@ impl BootstrapServers {
 
 /// Writes a host and a port from a response as `HOST:PORT`.
 pub(crate) fn address(host: &str, port: i32) -> String {
-    Address { host: host.into(), port: port as u16 }.to_string()
+    advertised_address(host, port).to_string()
 }
 
 /// Whether a connection can take another request.
@@ -143,29 +145,24 @@ impl BrokerClient {
     /// # Errors
     /// No broker answered, and the message gives the reason for each address. Or the login failed.
     pub fn connect(bootstrap: &BootstrapServers) -> Result<BrokerClient> {
-        let mut reasons = Vec::new();
-        for address in bootstrap.addresses.split(',').map(str::trim).filter(|part| !part.is_empty())
-        {
+        let mut failures = Vec::new();
+        for address in bootstrap.each_address() {
             match BrokerClient::connect_to(bootstrap.at(address.into())) {
-                Err(error) if error.kind == ErrorKind::CannotConnect => reasons.push(error.message),
+                Err(error) if error.kind == ErrorKind::CannotConnect => failures.push(error),
                 done => return done,
             }
         }
-        if reasons.is_empty() {
+        if failures.is_empty() {
             return Err(Error::invalid("--bootstrap-server: expected HOST:PORT, found nothing"));
         }
-        let reasons = reasons.join("; ");
-        Err(cannot_connect(if reasons.contains("the TLS handshake failed") {
-            format!(
-                "{reasons}; check that the listener has TLS, that the trust store in \
-                 --command-config covers its certificate, and that the certificate names this host"
-            )
-        } else {
-            format!(
-                "no broker answers ({reasons}); start one with `ringlog`, or give its address with \
-                 --bootstrap-server"
-            )
-        }))
+        let reasons = Vec::from_iter(failures.iter().map(|error| error.reason.as_str())).join("; ");
+        // Advice about an address at which something listens helps more than the general one.
+        let advice = failures.iter().find_map(|error| error.advice);
+        let error = match advice {
+            Some(Advice::CheckTls) => cannot_connect(reasons),
+            _ => cannot_connect(format!("no broker answers ({reasons})")),
+        };
+        Err(error.with_advice(advice.unwrap_or(Advice::StartBroker)))
     }
 
     /// A connection to the only address of `broker`.
@@ -193,24 +190,14 @@ impl BrokerClient {
 
     /// Asks for the API versions, and logs in.
     fn begin(stream: MaybeTlsStream<TcpStream>, broker: BootstrapServers) -> Result<BrokerClient> {
-        let mut connection = Connection::new(stream, &broker.client_id);
-        if let Some((bytes_max, elements_max)) = broker.response_limits {
-            connection.response_bytes_max = bytes_max;
-            connection.response_elements_max = Some(elements_max);
-        }
-        let mut client = BrokerClient { connection, broker, state: ConnectionState::Usable };
-        let code = client.connection.ask_versions(0).map_err(|error| {
-            let why = client.fail(error);
-            cannot_connect(format!(
-                "{why}; check that this is a Kafka broker's port. If it has TLS, give \
-                 --command-config"
-            ))
-        })?;
-        check(code, &None).map_err(|error| error.about(client.address()))?;
-        if let Some(credentials) = client.broker.credentials.clone() {
-            client.connection.log_in(&credentials).map_err(|error| client.fail(error))?;
-        }
-        Ok(client)
+        let greeting = Greeting {
+            client_id: broker.client_id.clone(),
+            login: broker.credentials.clone().map(login),
+            ..Greeting::default()
+        };
+        let connection = Connection::open(stream, greeting, broker.response_limits)
+            .map_err(|error| explain(error, &broker))?;
+        Ok(BrokerClient { connection, broker, state: ConnectionState::Usable })
     }
 
     /// The `HOST:PORT` of the broker.
@@ -228,7 +215,7 @@ impl BrokerClient {
     }
 
     fn version(&self, api: &Api) -> Result<i16> {
-        self.connection.newest_version(api).ok_or_else(|| {
+        self.connection.protocol.version(api).ok_or_else(|| {
             let address = self.address();
             let name = api.name;
             let why = format!("{address} supports no version of {name} that Ringlog can use");
@@ -236,7 +223,7 @@ impl BrokerClient {
         })
     }
 
-    /// Sends a request, and passes what follows the response's correlation id to `read` while it
+    /// Sends a request, and passes what follows the response's throttle time to `read` while it
     /// arrives. What `read` leaves is skipped.
     pub(crate) fn stream<T>(
         &mut self,
@@ -245,60 +232,50 @@ impl BrokerClient {
         read: impl FnOnce(&mut dyn BufRead) -> io::Result<T>,
     ) -> Result<T> {
         let version = self.version(api)?;
-        let sent = self.connection.send(api, version, |out| request.write(version, out));
-        let id = sent.map_err(|error| self.fail(error))?;
-        let stream = &mut self.connection.stream;
-        let done = array(stream).and_then(|size| {
-            let size = u64::try_from(i32::from_be_bytes(size)).or(Err(invalid_data(NOT_KAFKA)))?;
-            // The inner limit keeps the buffer from reading past the response.
-            let mut body = BufReader::with_capacity(BUFFER_BYTES, stream.take(size)).take(size);
-            if array(&mut body)? != id.to_be_bytes() {
-                return Err(invalid_data(NOT_KAFKA));
-            }
-            let result = read(&mut body)?;
-            let left = body.limit();
-            skip(&mut body, left).map(|()| result)
-        });
-        done.map_err(|error| self.fail(FailureCause::Io(error).of(api, version)))
+        self.connection.stream(api, version, request, read).map_err(|error| self.fail(error))
     }
 
-    /// Gives the connection up, and says in plain words why a request got no response.
-    fn fail(&mut self, CallError { api, cause, .. }: CallError) -> Error {
-        use io::ErrorKind::{BrokenPipe, ConnectionReset, TimedOut, UnexpectedEof, WouldBlock};
-        let error = match cause {
-            FailureCause::Io(error) => error,
-            FailureCause::Size(_) => {
-                invalid_data("the response is too large, or not in Kafka's protocol")
-            }
-            FailureCause::OutOfOrder { .. } => invalid_data(NOT_KAFKA),
-            FailureCause::Decode(error) => {
-                invalid_data(format!("the response cannot be decoded: {error}"))
-            }
-            FailureCause::Login(why) => {
-                return Error::new(ErrorKind::LoginFailed, why).about(self.address());
-            }
+    /// Gives the connection up.
+    fn fail(&mut self, error: CallError) -> Error {
+        self.state = match &error.cause {
+            FailureCause::Io(error) if is_closed(error) => ConnectionState::Closed,
+            _ => ConnectionState::Broken,
         };
-        let is_closed = matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe);
-        self.state = if is_closed { ConnectionState::Closed } else { ConnectionState::Broken };
-        let seconds = self.broker.timeout.as_secs_f32();
-        let what = match error.kind() {
-            _ if is_closed => format!("closed the connection without answering {api}"),
-            WouldBlock | TimedOut => format!("has not answered {api} within {seconds} s"),
-            _ => {
-                return cannot_connect(format!("the connection broke: {error}"))
-                    .about(self.address());
-            }
-        };
-        let why = if api == api_versions::API.name {
-            format!("it {what}")
-        } else {
-            format!(
-                "the broker {what}; check its log, and that its controllers are running. If it \
-                 needs a login, give --command-config"
-            )
-        };
-        cannot_connect(why).about(self.address())
+        explain(error, &self.broker)
     }
+}
+
+fn is_closed(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
+}
+
+/// Says in plain words why a request to `broker` got no response.
+fn explain(CallError { api, cause }: CallError, broker: &BootstrapServers) -> Error {
+    use io::ErrorKind::{TimedOut, WouldBlock};
+    let is_first_request = api == api_versions::API.name;
+    let who = if is_first_request { "it" } else { "the broker" };
+    let silence = |what: String| {
+        let advice = if is_first_request { Advice::CheckPort } else { Advice::CheckBroker };
+        cannot_connect(format!("{who} {what}")).with_advice(advice)
+    };
+    let error = match cause {
+        FailureCause::Peer(Failure::Login(why)) => {
+            Error::new(ErrorKind::LoginFailed, why.to_string())
+        }
+        FailureCause::Peer(Failure::Refused(code)) => Error::of_code(code, None),
+        FailureCause::Io(error) if is_closed(&error) => {
+            silence(format!("closed the connection without answering {api}"))
+        }
+        FailureCause::Io(error) if matches!(error.kind(), WouldBlock | TimedOut) => {
+            silence(format!("has not answered {api} within {} s", broker.timeout.as_secs_f32()))
+        }
+        cause => Error {
+            advice: is_first_request.then_some(Advice::CheckPort),
+            ..cannot_connect(format!("the connection broke: {cause}"))
+        },
+    };
+    error.about(&broker.addresses)
 }
 
 fn open(broker: &BootstrapServers) -> Result<MaybeTlsStream<TcpStream>> {
@@ -309,47 +286,12 @@ fn open(broker: &BootstrapServers) -> Result<MaybeTlsStream<TcpStream>> {
     };
     let found = found
         .map_err(|error| cannot_connect(format!("expected HOST:PORT of a broker: {error}")))?;
-    open_stream(found.as_slice(), address, tls.as_ref(), *timeout)
-        .map_err(|error| cannot_connect(error.to_string()))
+    open_stream(found.as_slice(), address, tls.as_ref(), *timeout).map_err(|error| {
+        let is_tls = error.get_ref().is_some_and(|cause| cause.is::<HandshakeError>());
+        Error { advice: is_tls.then_some(Advice::CheckTls), ..cannot_connect(error.to_string()) }
+    })
 }
 
 fn cannot_connect(why: String) -> Error {
     Error::new(ErrorKind::CannotConnect, why)
-}
-
-/// The error for bytes that are not what the protocol demands.
-pub(crate) fn invalid_data(why: impl ToString) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why.to_string())
-}
-
-/// Reads exactly `N` bytes.
-pub(crate) fn array<const N: usize>(input: &mut dyn Read) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    input.read_exact(&mut bytes).map(|()| bytes)
-}
-
-/// Passes over exactly `bytes` bytes, without keeping them.
-pub(crate) fn skip(input: &mut dyn BufRead, bytes: u64) -> io::Result<()> {
-    read_pieces(input, bytes, |_| {})
-}
-
-/// Reads exactly `bytes` bytes, and passes them to `each` in the pieces in which they arrive.
-pub(crate) fn read_pieces(
-    input: &mut dyn BufRead,
-    mut bytes: u64,
-    mut each: impl FnMut(&[u8]),
-) -> io::Result<()> {
-    while bytes > 0 {
-        let found = match input.fill_buf() {
-            Ok([]) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(found) => found,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(error),
-        };
-        let count = bytes.min(found.len() as u64);
-        each(&found[..count as usize]);
-        input.consume(count as usize);
-        bytes -= count;
-    }
-    Ok(())
 }

@@ -311,7 +311,7 @@ impl Admin {
             Err(why) => vec![format!(
                 "There is no active controller, so the rest of this report may be out of date. The \
                  broker says: {}",
-                why.reason()
+                why.reason
             )],
         };
         problems.extend(cluster.brokers.iter().filter(|it| it.is_fenced).map(|it| {

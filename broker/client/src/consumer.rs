@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::fetched::{FETCH, MessageDelivery, PartitionCursor};
-use crate::handle::{Admin, PartitionKey, RETRY_PAUSE, now};
+use crate::handle::{Admin, BACKOFF, PartitionKey, now};
 use crate::message::Message;
 use crate::requests;
 
@@ -150,7 +150,7 @@ impl Consumer {
             return Err(error.clone());
         }
         if !failures.is_empty() {
-            self.refresh_at = self.refresh_at.min(now() + RETRY_PAUSE);
+            self.refresh_at = self.refresh_at.min(now() + BACKOFF.first);
         }
         if !self.is_idle || self.is_done() || (self.options.follow && has_response) {
             self.failing_since = None;
@@ -159,7 +159,7 @@ impl Consumer {
         if now() >= *self.failing_since.get_or_insert(began) + admin.timeout() {
             return Err(failures.pop().unwrap_or_else(|| self.stalled()));
         }
-        std::thread::sleep(RETRY_PAUSE);
+        std::thread::sleep(BACKOFF.first);
         Ok(())
     }
 
@@ -379,7 +379,7 @@ impl Admin {
             match bounds {
                 Ok(bounds) => drop(unread.insert(partition, bounds)),
                 Err(why) if why.is_transient() => {
-                    let problem = Some(why.message);
+                    let problem = Some(why.to_string());
                     messages.push(Message { partition, offset: -1, problem, ..Message::default() });
                 }
                 Err(error) => return Err(error),

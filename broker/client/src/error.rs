@@ -3,13 +3,54 @@
 use std::fmt;
 
 use ringlog_wire::ErrorCode;
-use serde::Serialize;
+use serde::ser::SerializeStruct;
+use serde::{Serialize, Serializer};
 
 /// The result of an operation.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// The advice at the end of a message about something that is not available.
-const SEE_STATUS: &str = "; `ringlog cluster status` or the brokers' /health shows what is wrong";
+/// What the user of a command can do about a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Advice {
+    /// Nothing listens at any of the addresses.
+    StartBroker,
+    /// The TLS handshake has failed.
+    CheckTls,
+    /// Something listens, but does not answer as a broker does.
+    CheckPort,
+    /// A broker has accepted the connection, but does not answer.
+    CheckBroker,
+    /// A part of the cluster is not available.
+    SeeStatus,
+    /// This text.
+    Other(&'static str),
+}
+
+impl Advice {
+    /// The advice in words. `config_option` names the file with the TLS and the login.
+    pub fn text(self, config_option: &str) -> String {
+        match self {
+            Advice::StartBroker => {
+                "start one with `ringlog`, or give its address with --bootstrap-server".into()
+            }
+            Advice::CheckTls => format!(
+                "check that the listener has TLS, that the trust store in {config_option} covers \
+                 its certificate, and that the certificate names this host"
+            ),
+            Advice::CheckPort => format!(
+                "check that this is a Kafka broker's port. If it has TLS, give {config_option}"
+            ),
+            Advice::CheckBroker => format!(
+                "check its log, and that its controllers are running. If it needs a login, give \
+                 {config_option}"
+            ),
+            Advice::SeeStatus => {
+                "`ringlog cluster status` or the brokers' /health shows what is wrong".into()
+            }
+            Advice::Other(text) => text.into(),
+        }
+    }
+}
 
 /// The kinds of failure that a caller can tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -35,23 +76,55 @@ pub enum ErrorKind {
     Other,
 }
 
-/// A failure, with a message that says what to do where that is known.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
-#[error("{message}")]
+/// A failure. It is printed with its advice, in the words for the user of a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     /// The kind of the failure.
     pub kind: ErrorKind,
     /// The explanation. It may quote names that a stranger has chosen, so escape it for display.
-    pub message: String,
+    pub reason: String,
+    /// What to do, where that is known.
+    pub advice: Option<Advice>,
     /// The broker's error code, if the failure is the broker's answer.
-    #[serde(skip)]
     pub code: Option<ErrorCode>,
 }
 
+impl fmt::Display for Error {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.advice {
+            Some(advice) => write!(out, "{}; {}", self.reason, advice.text("--command-config")),
+            None => out.write_str(&self.reason),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl Serialize for Error {
+    fn serialize<S: Serializer>(&self, out: S) -> std::result::Result<S::Ok, S::Error> {
+        let mut fields = out.serialize_struct("Error", 2)?;
+        fields.serialize_field("kind", &self.kind)?;
+        fields.serialize_field("message", &self.to_string())?;
+        fields.end()
+    }
+}
+
 impl Error {
-    /// An error without an error code.
-    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Error {
-        Error { kind, message: message.into(), code: None }
+    /// An error without advice and without an error code.
+    pub fn new(kind: ErrorKind, reason: impl Into<String>) -> Error {
+        Error { kind, reason: reason.into(), advice: None, code: None }
+    }
+
+    /// Sets the advice.
+    #[must_use]
+    pub fn with_advice(self, advice: Advice) -> Error {
+        Error { advice: Some(advice), ..self }
+    }
+
+    /// An error of the same kind with this text, which replaces the reason and the advice.
+    #[must_use]
+    pub fn reworded(self, reason: String) -> Error {
+        Error { reason, advice: None, ..self }
     }
 
     /// An error of the kind [`ErrorKind::InvalidInput`].
@@ -74,29 +147,25 @@ impl Error {
         let kind = kind_of(code);
         let advice = match (code, kind) {
             (ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend, _) => {
-                "; start the stopped brokers, or lower the topic's min.insync.replicas"
+                Some("start the stopped brokers, or lower the topic's min.insync.replicas")
             }
-            (ErrorCode::MessageTooLarge, _) => "; raise the topic's max.message.bytes",
-            (ErrorCode::CorruptMessage, _) => "; `ringlog log verify` finds damaged records",
-            (ErrorCode::SecurityDisabled, _) => "; set authorizer.class.name on every node",
+            (ErrorCode::MessageTooLarge, _) => Some("raise the topic's max.message.bytes"),
+            (ErrorCode::CorruptMessage, _) => Some("`ringlog log verify` finds damaged records"),
+            (ErrorCode::SecurityDisabled, _) => Some("set authorizer.class.name on every node"),
             (_, ErrorKind::NotAuthorized) => {
-                "; log in as another user, or ask an administrator for an ACL"
+                Some("log in as another user, or ask an administrator for an ACL")
             }
-            (_, ErrorKind::Unavailable) => SEE_STATUS,
-            _ => "",
+            _ => None,
         };
-        Error { kind, message: refusal(code, message) + advice, code: Some(code) }
+        let general = (kind == ErrorKind::Unavailable).then_some(Advice::SeeStatus);
+        let advice = advice.map(Advice::Other).or(general);
+        Error { kind, reason: refusal(code, message), advice, code: Some(code) }
     }
 
-    /// Puts `subject` and a colon before the message.
+    /// Puts `subject` and a colon before the reason.
     #[must_use]
     pub fn about(self, subject: impl fmt::Display) -> Error {
-        Error { message: format!("{subject}: {}", self.message), ..self }
-    }
-
-    /// The message without the advice to look at the cluster's status.
-    pub fn reason(&self) -> &str {
-        self.message.trim_end_matches(SEE_STATUS)
+        Error { reason: format!("{subject}: {}", self.reason), ..self }
     }
 
     /// Whether the same request may succeed after a leader or a coordinator has moved.
@@ -108,12 +177,9 @@ impl Error {
     pub(crate) fn of_topic(topic: &str, code: ErrorCode, message: Option<&str>) -> Error {
         let error = Error::of_code(code, message);
         match code {
-            ErrorCode::UnknownTopicOrPartition => Error {
-                message: format!(
-                    "topic {topic} does not exist; `ringlog topic list` shows all topics"
-                ),
-                ..error
-            },
+            ErrorCode::UnknownTopicOrPartition => error
+                .reworded(format!("topic {topic} does not exist"))
+                .with_advice(Advice::Other("`ringlog topic list` shows all topics")),
             _ => error.about(format_args!("topic {topic}")),
         }
     }

@@ -12,8 +12,8 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{Api, fetch};
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Compression, HEADER_BYTES, OVERHEAD_BYTES};
 
-use crate::client::{array, invalid_data, skip};
 use crate::message::{Message, UncommittedReason, prefix};
+use crate::reading::{array, invalid_data, skip};
 
 /// The one version that is read here. It has zstd and no tagged fields. Kafka has it since 2.3.
 pub(crate) const FETCH: Api = Api { min: 11, max: 11, ..fetch::API };
@@ -96,8 +96,8 @@ impl MessageDelivery<'_> {
         input: &mut dyn BufRead,
         cursors: &mut BTreeMap<i32, PartitionCursor>,
     ) -> io::Result<BTreeMap<i32, ErrorCode>> {
-        // The throttle time, then the error code, which only sessions use, and the session id.
-        skip(input, 10)?;
+        // The error code, which only sessions use, and the session id.
+        skip(input, 6)?;
         let mut codes = BTreeMap::new();
         for _ in 0..count(input)? {
             let name_bytes = u16::from_be_bytes(array(input)?);

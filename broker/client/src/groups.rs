@@ -98,7 +98,7 @@ impl Admin {
         self.retrying(|admin| {
             admin.metadata(Some(&[]))?;
             let mut all = BTreeMap::new();
-            for id in admin.brokers.keys().copied().collect::<Vec<_>>() {
+            for id in admin.broker_ids() {
                 all.extend(admin.ask_for_groups(id)?.into_iter().map(|it| (it.name.clone(), it)));
             }
             Ok(all.into_values().collect())
@@ -163,7 +163,7 @@ impl Admin {
                         "group {name} was just deleted, or the type {kind} is switched off or \
                          unknown to Ringlog"
                     ),
-                    _ => error.message,
+                    _ => error.to_string(),
                 });
                 GroupDescription {
                     name,
@@ -232,7 +232,7 @@ impl Admin {
         let response: FindCoordinatorResponse = self.call(&FIND_COORDINATOR, &request)?;
         let found = response.coordinators.into_iter().map(|it| {
             let id = check_group(&it.key, it.error_code, &it.error_message).map(|()| it.node_id);
-            self.brokers.extend(id.iter().map(|id| (*id, address(&it.host, it.port))));
+            self.addresses.extend(id.iter().map(|id| (*id, address(&it.host, it.port))));
             (it.key, id)
         });
         Ok(found.collect())

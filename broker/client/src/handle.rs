@@ -3,17 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ringlog_client_core::{Backoff, BrokerAddresses, Leader, Leaders, Retries};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::metadata::{self, MetadataResponse, MetadataResponseTopic};
 use ringlog_wire::message::Message;
 
 use crate::client::{BootstrapServers, BrokerClient, ConnectionState, address};
-use crate::error::{Error, ErrorKind, Result, check, check_topic, only};
+use crate::error::{Advice, Error, ErrorKind, Result, check, check_topic, only};
 use crate::requests;
 
-/// The pause before an operation is tried again.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The pauses before an operation is tried again. They are the defaults of Kafka's clients.
+pub(crate) const BACKOFF: Backoff =
+    Backoff { first: Duration::from_millis(100), longest: Duration::from_secs(1) };
 /// Older versions of Metadata cannot forbid the creation of the topics that they name.
 const METADATA: Api = Api { min: 4, ..metadata::API };
 
@@ -29,10 +31,9 @@ pub struct Admin {
     clients: BTreeMap<String, BrokerClient>,
     /// The address that gets the requests which any broker can answer.
     default_address: String,
-    /// The addresses of the running brokers by id, as of the last Metadata response.
-    pub(crate) brokers: BTreeMap<i32, String>,
-    /// The leader of each partition by topic and index, as of the topic's last Metadata response.
-    leaders: BTreeMap<String, BTreeMap<i32, i32>>,
+    /// The advertised ones are those of the running brokers, as of the last Metadata response.
+    pub(crate) addresses: BrokerAddresses<String>,
+    leaders: Leaders,
 }
 
 /// Where a request goes.
@@ -81,18 +82,26 @@ impl Admin {
     pub fn connect(bootstrap: &BootstrapServers) -> Result<Admin> {
         let client = BrokerClient::connect(bootstrap)?;
         let default_address = client.address().to_string();
+        let mut addresses =
+            BrokerAddresses::new(bootstrap.each_address().map(Into::into).collect());
+        addresses.answered(default_address.clone());
         Ok(Admin {
             bootstrap: bootstrap.clone(),
             clients: BTreeMap::from([(default_address.clone(), client)]),
             default_address,
-            brokers: BTreeMap::new(),
-            leaders: BTreeMap::new(),
+            addresses,
+            leaders: Leaders::default(),
         })
     }
 
     /// The `HOST:PORT` of a broker that an earlier operation has learned of.
     pub fn broker_address(&self, id: i32) -> Option<&str> {
-        self.brokers.get(&id).map(String::as_str)
+        self.addresses.advertised().get(&id).map(String::as_str)
+    }
+
+    /// The ids of the brokers that an earlier operation has learned of.
+    pub(crate) fn broker_ids(&self) -> Vec<i32> {
+        self.addresses.advertised().keys().copied().collect()
     }
 
     /// For how long an operation is tried again.
@@ -167,7 +176,7 @@ impl Admin {
     ) -> Result<()> {
         let address = match target {
             RequestTarget::Any => &self.default_address,
-            RequestTarget::Broker(id) => self.brokers.get(&id).ok_or_else(|| {
+            RequestTarget::Broker(id) => self.addresses.advertised().get(&id).ok_or_else(|| {
                 Error::new(ErrorKind::Unavailable, format!("broker {id} is not running"))
             })?,
         };
@@ -185,14 +194,13 @@ impl Admin {
         result
     }
 
-    /// Connects to the first known address that answers. The previous home is tried last.
+    /// Connects to the first known address that answers. The previous one is tried last.
     fn connect_to_default(&mut self) -> Result<BrokerClient> {
-        let mut all: Vec<&str> = self.bootstrap.addresses.split(',').map(str::trim).collect();
-        let others = self.brokers.values().map(String::as_str);
-        all.extend(others.filter(|it| !self.bootstrap.addresses.contains(it)));
-        all.sort_by_key(|address| *address == self.default_address);
-        let client = BrokerClient::connect(&self.bootstrap.at(all.join(",")))?;
+        self.addresses.failed();
+        let all = self.addresses.candidates().join(",");
+        let client = BrokerClient::connect(&self.bootstrap.at(all))?;
         self.default_address = client.address().into();
+        self.addresses.answered(self.default_address.clone());
         Ok(client)
     }
 
@@ -207,13 +215,14 @@ impl Admin {
         mut attempt: impl FnMut(&mut Admin) -> Result<T>,
     ) -> Result<T> {
         let deadline = now() + self.timeout();
+        let mut retries = Retries::new(BACKOFF, deadline);
         loop {
-            match attempt(self) {
-                // A broker that has never answered probably wants a login, which no wait changes.
-                Err(error)
-                    if error.is_transient() && !self.brokers.is_empty() && now() < deadline =>
-                {
-                    std::thread::sleep(RETRY_PAUSE);
+            let result = attempt(self);
+            // A broker that has never answered probably wants a login, which no wait changes.
+            let may_wait = !self.addresses.advertised().is_empty() && now() < deadline;
+            match result {
+                Err(error) if error.is_transient() && may_wait => {
+                    std::thread::sleep(retries.failed().min(deadline - now()));
                 }
                 done => return done,
             }
@@ -250,47 +259,46 @@ impl Admin {
         let mut response: MetadataResponse = self.call(&METADATA, &request)?;
         check(response.error_code, &None)?;
         let brokers = response.brokers.iter();
-        self.brokers = brokers.map(|it| (it.node_id, address(&it.host, it.port))).collect();
+        self.addresses.replace(brokers.map(|it| (it.node_id, address(&it.host, it.port))));
         // A handle may live long, so it keeps nothing about brokers and topics that it did not ask
         // for. A mirror's source could make up new ones for ever.
-        let addresses = BTreeSet::from_iter(self.brokers.values().chain([&self.default_address]));
+        let advertised = self.addresses.advertised().values();
+        let addresses = BTreeSet::from_iter(advertised.chain([&self.default_address]));
         self.clients.retain(|address, _| addresses.contains(address));
         if let Some(names) = names {
             let names = BTreeSet::from_iter(names.iter().map(String::as_str));
             response.topics.retain(|topic| names.contains(name_of(topic)));
         } else {
-            self.leaders.clear();
+            let names = BTreeSet::from_iter(response.topics.iter().map(name_of));
+            self.leaders.retain(|name| names.contains(name));
         }
         response.topics.sort_by(|one, other| one.name.cmp(&other.name));
         for topic in &mut response.topics {
             topic.partitions.sort_by_key(|partition| partition.partition_index);
-            let leaders = topic.partitions.iter().map(|it| (it.partition_index, it.leader_id));
             if topic.error_code.is_none() {
-                self.leaders.insert(name_of(topic).into(), leaders.collect());
+                self.leaders.update(topic);
             } else {
-                self.leaders.remove(name_of(topic));
-            };
+                self.leaders.forget(name_of(topic));
+            }
         }
         Ok(response.topics)
     }
 
     /// Whether the last Metadata response for a topic has described it.
     pub(crate) fn knows_topic(&self, name: &str) -> bool {
-        self.leaders.contains_key(name)
+        self.leaders.knows(name)
     }
 
     /// The id of a partition's leader, as of the last Metadata response for its topic.
     pub(crate) fn leader(&self, topic: &str, partition: i32) -> Result<i32> {
-        match self.leaders.get(topic).and_then(|leaders| leaders.get(&partition)) {
-            Some(leader @ 0..) => Ok(*leader),
+        match self.leaders.get(topic, partition) {
+            Some(Leader { id: id @ 0.., .. }) => Ok(id),
             Some(_) => {
                 let why = format!("{topic}-{partition} has no leader");
                 Err(Error::of_code(ErrorCode::LeaderNotAvailable, Some(&why)))
             }
-            None => Err(Error::not_found(format!(
-                "topic {topic} has no partition {partition}; `ringlog topic describe` shows its \
-                 partitions"
-            ))),
+            None => Err(Error::not_found(format!("topic {topic} has no partition {partition}"))
+                .with_advice(Advice::Other("`ringlog topic describe` shows its partitions"))),
         }
     }
 

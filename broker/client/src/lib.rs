@@ -6,8 +6,8 @@
 //! `settings`, `groups`, `lag`, `reset`, `trim` and `transactions`. [`Consumer`] and [`Producer`]
 //! read and write messages through it, and a [`GroupMember`] shares partitions with others.
 //! [`BrokerClient`] talks to a single broker, for requests that have no operation here. Below it is
-//! [`Connection`], which the load generator and the tests also use to choose versions, to pipeline
-//! and to reach the socket. [`requests`] builds the requests that all of them send.
+//! [`Connection`], which puts a socket under the client core, and with which the load generator's
+//! connections begin. [`requests`] builds the requests that all of them send.
 //!
 //! Invariants: nothing here prints, or runs on a shard. Reading never creates a topic. The number
 //! of requests grows with the number of brokers, and not with the partitions or groups.
@@ -28,6 +28,7 @@ mod member;
 mod message;
 mod offsets;
 mod producer;
+mod reading;
 pub mod requests;
 mod reset;
 mod security;
@@ -42,9 +43,11 @@ pub use self::client::{BootstrapServers, BrokerClient};
 pub use self::cluster::{
     BrokerStatus, ClusterStatus, PlanProgress, QuorumStatus, UnhealthyPartition, VoterStatus,
 };
-pub use self::connection::{CallError, Connection, FailureCause, open_stream, read_frame};
+pub use self::connection::{
+    CallError, Connection, FailureCause, ResponseLimits, login, open_stream, read_frame,
+};
 pub use self::consumer::{Consumer, ReadOptions, StartPosition};
-pub use self::error::{Error, ErrorKind, Result, check};
+pub use self::error::{Advice, Error, ErrorKind, Result, check};
 pub use self::group::{
     ConsumingGroup, GroupDescription, GroupPartition, GroupSummary, MemberDescription, StreamsTasks,
 };

@@ -7,7 +7,7 @@ use ringlog_wire::codec::VARLONG_BYTES_MAX;
 use serde::ser::{SerializeMap, Serializer};
 use serde::{Deserialize, Serialize};
 
-use crate::client::{array, invalid_data, read_pieces, skip};
+use crate::reading::{array, invalid_data, read_pieces, skip};
 
 /// The most headers that are kept of one message. An empty header takes 2 bytes in a batch, but
 /// about 30 times as much in memory.

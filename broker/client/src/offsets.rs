@@ -8,7 +8,7 @@ use ringlog_wire::api::list_offsets::{
 };
 
 use crate::error::{Error, Result, check_topic};
-use crate::handle::{Admin, PartitionKey, RETRY_PAUSE, by_topic, name_of, now};
+use crate::handle::{Admin, BACKOFF, PartitionKey, by_topic, name_of, now};
 
 /// How often the leaders are asked at most. A report should rather have a gap than wait for a
 /// broker that is down.
@@ -135,7 +135,7 @@ impl Admin {
             if pending.is_empty() || round == ROUNDS_MAX || now() >= deadline {
                 break;
             }
-            std::thread::sleep(RETRY_PAUSE * round);
+            std::thread::sleep(BACKOFF.after(round - 1));
             let topics = by_topic(pending.iter().map(|key| (&key.0, ()))).map(|(name, _)| name);
             if self.metadata(Some(&topics.collect::<Vec<_>>())).is_err() {
                 break;

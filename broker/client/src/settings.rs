@@ -227,7 +227,7 @@ impl Admin {
     /// No broker answers.
     pub fn running_brokers(&mut self) -> Result<Vec<i32>> {
         self.metadata(Some(&[]))?;
-        Ok(self.brokers.keys().copied().collect())
+        Ok(self.broker_ids())
     }
 
     /// Sends a request about a broker to that broker, and any other request to any broker.

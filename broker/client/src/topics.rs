@@ -266,7 +266,7 @@ impl Admin {
 
     fn judged(&self, topic: &MetadataResponseTopic, min_isr: Option<usize>) -> TopicDescription {
         let partitions = topic.partitions.iter().map(|it| {
-            let (health, problem) = judge(it, min_isr, |id| self.brokers.contains_key(&id));
+            let (health, problem) = judge(it, min_isr, |id| self.broker_address(id).is_some());
             PartitionDescription {
                 partition: it.partition_index,
                 leader: Some(it.leader_id).filter(|id| *id >= 0),
@@ -315,7 +315,7 @@ impl Admin {
                     partition.problem = Some(format!(
                         "The leader does not serve the partition ({}). If that lasts, see the \
                          /health and the log of broker {}.",
-                        why.reason(),
+                        why.reason,
                         partition.leader.unwrap_or(-1)
                     ));
                 }

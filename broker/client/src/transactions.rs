@@ -226,7 +226,7 @@ impl Admin {
     fn ids_of(&mut self, ids: BTreeSet<i64>) -> Result<BTreeMap<i64, CoordinatedId>> {
         let ids = Vec::from_iter(ids);
         let mut names = BTreeMap::new();
-        for broker in self.brokers.keys().copied().collect::<Vec<_>>() {
+        for broker in self.broker_ids() {
             for ids in ids.chunks(PER_REQUEST_MAX) {
                 let request = ListTransactionsRequest {
                     producer_id_filters: ids.into(),

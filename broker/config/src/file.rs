@@ -9,7 +9,6 @@ use crate::flags::Flags;
 use crate::origin::{
     ConfigDialect, ConfigOrigin, ConfigOrigins, ConfigReport, GivenSetting, SourcePriority,
 };
-use crate::retired_option;
 
 /// What a file gives.
 #[derive(Default)]
@@ -51,8 +50,6 @@ pub(crate) fn parse(path: &str, text: &str, report: &mut ConfigReport) -> Config
                     None => report.problem(location, lacks_equals_sign(&line)),
                 }
             }
-        } else if let Some(advice) = retired_option(&key, &source.setting_value(value)) {
-            report.problem(format!("{location}: {key}"), advice);
         } else if Flags::has_option(&key) {
             // Each option is read from a table of its own, so that one error hides no other.
             let mut alone = DeTable::new();

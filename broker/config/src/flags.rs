@@ -4,21 +4,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command, ValueEnum};
-use ringlog_metadata::config_value::MEMORY_IS_RETIRED;
 use ringlog_shard::ReactorBackend;
 use serde::Deserialize;
-
-/// What to tell an operator who gives the option `--long` a `value` that only earlier versions had.
-pub fn retired_option(long: &str, value: &str) -> Option<&'static str> {
-    match (long, value) {
-        ("durability", "memory") => Some(MEMORY_IS_RETIRED),
-        ("io", "direct") => Some(
-            "`direct` is retired, because segments get direct I/O by default. Remove this option. \
-             To turn the journal off too, as `direct` did, add --journal-size 0",
-        ),
-        _ => None,
-    }
-}
 
 /// When a record counts as acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]

@@ -17,6 +17,29 @@ const PROCESS_MEMORY_MIN: u64 = 32 << 20;
 /// One window of replication may use 1/16 of a shard's memory.
 pub(crate) const WINDOW_MEMORY_SHARE: u64 = 16;
 
+/// Reads the size of an option.
+pub(crate) fn parse_size(text: &str) -> Result<u64, InvalidValue> {
+    ringlog_wire::text::parse_size(text).map_err(|error| invalid!("{error}"))
+}
+
+/// The size of one journal, from its part of the broker's `memory`, in bytes. Its records stay in
+/// memory too. And each `sync` writes the journals of all `shards` to the disk in vain, so together
+/// they are small.
+pub(crate) fn journal_size(
+    given: Option<&str>,
+    memory: u64,
+    shards: usize,
+) -> Result<u64, InvalidValue> {
+    let Some(bytes) = given.map(parse_size).transpose()? else {
+        return Ok(((128 << 20) / shards.clamp(1, 8) as u64).min(memory / 4));
+    };
+    if bytes == 0 || (64 << 10..=1 << 30).contains(&bytes) {
+        Ok(bytes)
+    } else {
+        Err(invalid!("expected 0, or 64K to 1G, found {bytes} bytes"))
+    }
+}
+
 /// The option that gives a broker at least `bytes`.
 fn option_for(bytes: u64) -> String {
     format!("--memory {}M", bytes.div_ceil(1 << 20))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringlog_metadata::access::STANDARD_AUTHORIZER;
 use ringlog_metadata::cluster::balance;
 use ringlog_metadata::defaults::BrokerDefaults;
-use ringlog_metadata::{mistaken_names, access, broker_config, defaults, group_config, no_effect};
+use ringlog_metadata::{access, broker_config, defaults, group_config, mistaken_names, no_effect};
 
 use crate::error::{InvalidValue, invalid};
 use crate::origin::{ConfigDialect, ConfigReport, GivenSetting};

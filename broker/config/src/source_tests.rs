@@ -1,6 +1,7 @@
 //! Tests of whole configurations as operators write them: a file, variables and flags.
 
 use clap::{Args, Command, FromArgMatches};
+use ringlog_metadata::topic_config::DURABILITY;
 
 use super::*;
 

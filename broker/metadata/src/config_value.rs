@@ -27,9 +27,6 @@ pub const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
 pub const VALIDATIONS: &[&str] = &["records", "header"];
 /// Valid values of `ringlog.durability`.
 pub const DURABILITIES: &[&str] = &["written", "synced"];
-/// What users are told about the durability `memory` of version 0.2.0.
-pub const MEMORY_IS_RETIRED: &str =
-    "`memory` is retired, and every record is now at least `written`. Remove this setting";
 
 /// The type and valid values of a setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -76,19 +73,16 @@ pub fn is_true(value: &str) -> bool {
     trim(value).eq_ignore_ascii_case("true")
 }
 
-/// What to tell the user, if only earlier versions accepted this value of a topic's or a broker's
-/// setting. A metadata log may still hold it.
+/// Says what has become of a value that a stored metadata log may hold, but that cannot be set.
 pub fn retired(name: &str, value: &str) -> Option<&'static str> {
-    (name == "ringlog.durability" && trim(value) == "memory").then_some(MEMORY_IS_RETIRED)
+    let effect = "`memory` is retired, and counts as `written`. Remove this setting";
+    (name == "ringlog.durability" && trim(value) == "memory").then_some(effect)
 }
 
 /// Validates a value of the setting `name`. The error is a message for the user.
 pub fn check_value(name: &str, kind: ConfigType, value: &str) -> Result<(), InvalidSetting> {
     let refuse = |value: &str, why: &str| Err(InvalidSetting::value(name, value, why));
     let trimmed = trim(value);
-    if let Some(advice) = retired(name, value) {
-        return refuse(trimmed, advice);
-    }
     match kind {
         ConfigType::Int(low, high) => match trimmed.parse::<i32>() {
             Err(_) => refuse(value, "Not a number of type INT"),

@@ -37,7 +37,7 @@ const BUILT_IN: [&str; 13] = [
 
 /// The loggers whose code is not where their name says, each with the `tracing` targets of that
 /// code. A target comes after the targets above it.
-const TARGETS: [(&str, &str); 15] = [
+const TARGETS: [(&str, &str); 16] = [
     ("ringlog_broker::bucket", "ringlog_bucket"),
     ("ringlog_broker::config", "ringlog_config"),
     ("ringlog_broker::http", "ringlog_console"),
@@ -49,6 +49,7 @@ const TARGETS: [(&str, &str); 15] = [
     ("ringlog_broker::node::controller", "ringlog_cluster::controller"),
     ("ringlog_broker::node::data", "ringlog_node::requests"),
     ("ringlog_broker::node::disk", "ringlog_dirs"),
+    ("ringlog_broker::node::disk", "ringlog_store"),
     ("ringlog_broker::node::peers", "ringlog_net"),
     ("ringlog_broker::api", "ringlog_api"),
     ("ringlog_broker::control", "ringlog_cluster::controller"),

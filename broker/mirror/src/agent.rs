@@ -71,8 +71,8 @@ impl Agent {
                 let is_new = mirror.source_cluster_id.is_none();
                 let is_reported = is_new || !error.is_transient() || now() - since >= PATIENCE;
                 report = self.report.clone();
-                report.problem = is_reported.then(|| error.reason().to_string());
-                report.waits_for = vec![error.reason().to_string()];
+                report.problem = is_reported.then(|| error.reason.clone());
+                report.waits_for = vec![error.reason.clone()];
             }
         }
         report.warnings.truncate(LINES_MAX);
@@ -244,8 +244,8 @@ impl Agent {
             Ok(()) => Ok(None),
             Err(error) if error.is_transient() => Err(error),
             Err(error) => {
-                self.refusals.insert(topic.name.clone(), (error.message.clone(), now()));
-                Ok(Some(error.message))
+                self.refusals.insert(topic.name.clone(), (error.to_string(), now()));
+                Ok(Some(error.to_string()))
             }
         }
     }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
-use ringlog_client::{Admin, BootstrapServers, Error, Result, SecurityConfig, check, requests};
+use ringlog_client::{
+    Admin, Advice, BootstrapServers, Error, Result, SecurityConfig, check, requests,
+};
 use ringlog_config::MirrorLogins;
 use ringlog_metadata::internal_topics::SCHEMAS_TOPIC;
 use ringlog_metadata::mirror::{self, FOLLOWED_SETTINGS, Mirror, TopicOfSource};
@@ -67,11 +69,12 @@ pub fn bootstrap(logins: &MirrorLogins, mirror: &Mirror) -> Result<BootstrapServ
 
 /// Rewords an error of a request to the source, whose advice is meant for the users of a command.
 pub fn explain(error: Error) -> Error {
-    let reason = error.reason();
-    let reason = reason.split_once("; start one with").map_or(reason, |(reason, _)| reason);
-    let message =
-        format!("the source: {reason:.500}").replace("--command-config", "--source-config");
-    Error { message, ..error }
+    let advice = match error.advice {
+        None | Some(Advice::StartBroker | Advice::SeeStatus) => String::new(),
+        Some(advice) => format!("; {}", advice.text("--source-config")),
+    };
+    let reason = format!("the source: {:.500}{advice}", error.reason);
+    error.reworded(reason)
 }
 
 /// The topics of the source that a mirror copies.

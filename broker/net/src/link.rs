@@ -1,5 +1,5 @@
-//! An outgoing connection to a broker or controller: it connects on demand, negotiates API
-//! versions, logs in, and has one request in flight. It can also become a stream, on which its
+//! An outgoing connection to a broker or controller, which runs a [`ClientConnection`] on the ring.
+//! It connects on demand, and has one request in flight. It can also become a stream, on which its
 //! owner sends requests without responses and reads the arriving bytes itself.
 //!
 //! Invariant: a request ends either in [`OutgoingLink::received`] or in [`OutgoingLink::closed`].
@@ -7,17 +7,17 @@
 //! place.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_api::MetadataCache;
+use ringlog_client_core::{
+    Backoff, ClientConnection, Failure, FrameBuffer, Greeting, Login, Readiness, Received, Retries,
+};
 use ringlog_metrics::quorum::LinkTraffic;
 use ringlog_shard::{CloseReason, ConnId, Reactor};
 use ringlog_wire::api::Api;
-use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::login::{self, ClientLogin, ClientLoginStep, SaslCredentials};
-use ringlog_wire::{Address, ErrorCode, client, frame, header};
+use ringlog_wire::{Address, ErrorCode, frame};
 
 use crate::resolver::{
     AddressResolver, ConnectOutcome, LOOKUP_POLL, ListenerSecurity, TargetListener,
@@ -33,9 +33,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A peer that has proved who it is may be silent for this long before its name is checked.
 const SILENCE_TRUSTED: Duration = Duration::from_secs(3);
 
-/// The backoff after the first failure, and the longest backoff. Each further failure doubles it.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// The pauses of a node's requests to others. A failover waits for them, so they are shorter than
+/// those of Kafka's clients.
+const BACKOFF: Backoff =
+    Backoff { first: Duration::from_millis(10), longest: Duration::from_millis(500) };
 
 /// The largest response accepted, in bytes. It allows for the largest possible batch, which a
 /// leader always sends whole, plus the rest of the fetch.
@@ -43,7 +44,7 @@ const RESPONSE_BYTES_MAX: u32 = 2 * frame::FRAME_BYTES_MAX;
 
 /// The backoff after `failures` consecutive failures.
 pub fn backoff(failures: u32) -> Duration {
-    (BACKOFF_MIN * (1 << failures.min(16))).min(BACKOFF_MAX)
+    BACKOFF.after(failures)
 }
 
 /// Where a link connects, and who has to answer there. Addresses pass from one node to another, and
@@ -77,7 +78,7 @@ impl LinkDestination {
 /// A whole response.
 pub struct ResponseFrame {
     /// The API of the request that it answers.
-    pub api: &'static Api,
+    pub api: Api,
     /// The version of that request.
     pub version: i16,
     frame: Vec<u8>,
@@ -91,25 +92,12 @@ impl ResponseFrame {
     }
 }
 
-/// Why a peer's bytes are not the awaited response.
-#[derive(Debug, thiserror::Error)]
-enum BadResponse {
-    #[error("it sent bytes that were not asked for")]
-    Unasked,
-    #[error("it does not speak Kafka's protocol, or it expects TLS")]
-    OtherProtocol,
-    #[error("it sent something other than the response to {api}")]
-    Mismatch { api: &'static str },
-}
-
 enum LinkState {
     Down,
     Idle,
     /// A request is in flight. It fails if nothing arrives by `deadline`; each arrival extends the
     /// deadline.
     Waiting {
-        api: &'static Api,
-        version: i16,
         timeout: Duration,
         deadline: Instant,
     },
@@ -122,37 +110,23 @@ enum LinkState {
     Closing(Option<String>),
 }
 
-/// How far the connection has come with its SASL login.
-enum LoginPhase {
-    /// The listener needs no login, or the login holds for as long as the connection.
-    Open,
-    /// The login begins when the peer has answered ApiVersions.
-    Due(Arc<SaslCredentials>),
-    LoggingIn(Arc<SaslCredentials>, ClientLogin),
-    /// The peer ends the session soon after this time (KIP-368).
-    Until(Arc<SaslCredentials>, Instant),
-}
-
 /// An outgoing connection to one broker or controller.
 pub struct OutgoingLink {
     client_id: String,
     target: TargetListener,
-    session: LoginPhase,
     destination: Option<LinkDestination>,
     /// Since when the link waits for a lookup.
     resolving_since: Option<Instant>,
     conn: Option<ConnId>,
+    /// The protocol's state on the last connection.
+    protocol: Option<ClientConnection>,
     /// Where the last connection went.
     socket: Option<SocketAddr>,
-    /// Whether the peer has named its node id. Apache Kafka and older Ringlogs do not.
-    is_identified: bool,
     /// When [`OutgoingLink::check_place`] is due.
     check_at: Option<Instant>,
     state: LinkState,
-    versions: Vec<ApiVersion>,
-    correlation_id: i32,
-    input: Vec<u8>,
-    failures: u32,
+    input: FrameBuffer,
+    retries: Retries,
     /// Selects among the addresses that the host name resolves to. Each failed connection
     /// increments it.
     pub attempt: usize,
@@ -165,35 +139,32 @@ impl OutgoingLink {
     /// A link to a broker, without an address so far. The peer's logs show `purpose` and `node_id`
     /// as its client id.
     pub fn to_broker(purpose: &str, node_id: i32) -> OutgoingLink {
-        OutgoingLink::new(TargetListener::Broker, purpose, node_id)
+        OutgoingLink::new(TargetListener::Broker, format!("ringlog-{node_id}-{purpose}"))
     }
 
     /// Like [`OutgoingLink::to_broker`], but for the listener of a controller.
     pub fn to_controller(purpose: &str, node_id: i32) -> OutgoingLink {
-        OutgoingLink::new(TargetListener::Controller, purpose, node_id)
+        OutgoingLink::new(TargetListener::Controller, format!("ringlog-{node_id}-{purpose}"))
     }
 
     /// A link to a broker of another cluster, whose logs and quotas see this `client_id`.
     pub fn as_client(client_id: &str) -> OutgoingLink {
-        OutgoingLink { client_id: client_id.into(), ..OutgoingLink::to_broker("", -1) }
+        OutgoingLink::new(TargetListener::Broker, client_id.into())
     }
 
-    fn new(target: TargetListener, purpose: &str, node_id: i32) -> OutgoingLink {
+    fn new(target: TargetListener, client_id: String) -> OutgoingLink {
         OutgoingLink {
-            client_id: format!("ringlog-{node_id}-{purpose}"),
+            retries: Retries::new(BACKOFF, &client_id),
+            client_id,
             target,
-            session: LoginPhase::Open,
             destination: None,
             resolving_since: None,
             conn: None,
+            protocol: None,
             socket: None,
-            is_identified: false,
             check_at: None,
             state: LinkState::Down,
-            versions: Vec::new(),
-            correlation_id: 0,
-            input: Vec::new(),
-            failures: 0,
+            input: FrameBuffer::new(RESPONSE_BYTES_MAX),
             attempt: 0,
             paused_until: None,
             traffic: LinkTraffic::default(),
@@ -260,7 +231,7 @@ impl OutgoingLink {
 
     /// How many connections have failed since the last response.
     pub fn failures(&self) -> u32 {
-        self.failures
+        self.retries.failures()
     }
 
     /// Sends nothing before `until`.
@@ -290,8 +261,9 @@ impl OutgoingLink {
             self.check_place(reactor, resolver, has_work);
         }
         match self.state {
-            LinkState::Waiting { api, deadline, .. } if deadline <= reactor.now() => {
-                self.abort(reactor, Some(format!("no response to {}", api.name)));
+            LinkState::Waiting { deadline, .. } if deadline <= reactor.now() => {
+                let api = self.awaited().map_or("a request", |api| api.name);
+                self.abort(reactor, Some(format!("no response to {api}")));
             }
             LinkState::Streaming { deadline, timeout } if deadline <= reactor.now() => {
                 self.abort(reactor, Some(format!("it has sent nothing for {timeout:?}")));
@@ -299,15 +271,36 @@ impl OutgoingLink {
             _ if !has_work => self.resolving_since = None,
             _ if self.paused_until.is_some_and(|until| reactor.now() < until) => {}
             LinkState::Down => self.connect(reactor, resolver),
-            LinkState::Idle if self.is_lapsing(reactor.now()) => self.log_in(reactor),
+            LinkState::Idle => return self.poll_idle(reactor),
             // A stream has no room for a login, so its owner starts a new one.
-            LinkState::Streaming { .. } if self.is_lapsing(reactor.now()) => {
+            LinkState::Streaming { .. } if self.is_login_due(reactor.now()) => {
                 self.abort(reactor, None)
             }
-            LinkState::Idle | LinkState::Streaming { .. } => return true,
+            LinkState::Streaming { .. } => return true,
             LinkState::Waiting { .. } | LinkState::Closing(_) => {}
         }
         false
+    }
+
+    fn poll_idle<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>) -> bool {
+        let protocol = self.protocol.as_mut().expect("an idle link has a connection");
+        let mut out = Vec::new();
+        match protocol.poll(reactor.now(), &mut out) {
+            Readiness::Ready => return true,
+            Readiness::Busy => self.transmit(reactor, &out, CONNECT_TIMEOUT),
+            Readiness::Throttled(until) => self.pause(until),
+        }
+        false
+    }
+
+    fn is_login_due(&self, now: Instant) -> bool {
+        self.protocol.as_ref().is_some_and(|protocol| protocol.is_login_due(now))
+    }
+
+    /// The API of the request in flight.
+    fn awaited(&self) -> Option<Api> {
+        let is_waiting = matches!(self.state, LinkState::Waiting { .. });
+        Some(self.protocol.as_ref().filter(|_| is_waiting)?.awaited()?.api)
     }
 
     /// Closes a connection that nobody accepts. Also closes one to a certain node whose name has
@@ -328,12 +321,13 @@ impl OutgoingLink {
             return;
         }
         self.check_at = Some(reactor.now() + CHECK_INTERVAL);
+        let is_identified = self.protocol.as_ref().is_some_and(ClientConnection::is_identified);
         let is_in_doubt = match self.state {
-            LinkState::Waiting { timeout, deadline, .. }
+            LinkState::Waiting { timeout, deadline }
             | LinkState::Streaming { timeout, deadline } => {
-                !self.is_identified || deadline + SILENCE_TRUSTED <= reactor.now() + timeout
+                !is_identified || deadline + SILENCE_TRUSTED <= reactor.now() + timeout
             }
-            LinkState::Idle => !self.is_identified && has_work,
+            LinkState::Idle => !is_identified && has_work,
             LinkState::Down | LinkState::Closing(_) => false,
         };
         if is_in_doubt && resolver.has_moved(&to.address, socket, reactor.now()) {
@@ -342,7 +336,8 @@ impl OutgoingLink {
     }
 
     fn connect<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, resolver: &AddressResolver) {
-        let Some(LinkDestination { address, socket, cluster_id, .. }) = &self.destination else {
+        let Some(LinkDestination { address, socket, cluster_id, node_id }) = &self.destination
+        else {
             return;
         };
         let since = self.resolving_since.take().unwrap_or(reactor.now());
@@ -360,94 +355,34 @@ impl OutgoingLink {
         };
         self.conn = Some(conn);
         self.socket = socket;
-        self.is_identified = false;
         self.check_at = Some(reactor.now() + CHECK_INTERVAL);
         let ListenerSecurity { tls, credentials } = resolver.protection(self.target, address);
         if let Some(tls) = tls {
             reactor.start_tls(conn, tls, &address.host);
         }
-        self.session = credentials.clone().map_or(LoginPhase::Open, LoginPhase::Due);
-        // Every peer answers version 0. Every node of a KRaft cluster answers version 3, which has
-        // tagged fields.
-        let api_key = api_versions::API.key;
-        let max_version = if cluster_id.is_some() { 3 } else { 0 };
-        self.versions = vec![ApiVersion { api_key, min_version: 0, max_version }];
-        let request = ApiVersionsRequest {
-            client_software_name: "ringlog".into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-            expected_cluster_id: cluster_id.clone().unwrap_or_default(),
+        let random = ringlog_shard::fs::random;
+        let greeting = Greeting {
+            client_id: self.client_id.clone(),
+            software: "ringlog",
+            // Every node of a KRaft cluster answers version 3.
+            version: if cluster_id.is_some() { 3 } else { 0 },
+            cluster_id: cluster_id.clone(),
+            node_id: *node_id,
+            login: credentials.clone().map(|credentials| Login { credentials, random }),
         };
-        self.send(reactor, &api_versions::API, CONNECT_TIMEOUT, |_| request);
-    }
-
-    /// Takes the response to ApiVersions, which may show that the wrong node has answered.
-    fn greeted<M: Send + 'static>(
-        &mut self,
-        reactor: &mut Reactor<M>,
-        response: ApiVersionsResponse,
-    ) {
-        let ApiVersionsResponse { error_code, api_keys, node_id, .. } = response;
-        let expected = self.destination.as_ref().and_then(|it| it.node_id);
-        self.versions = api_keys;
-        self.is_identified = node_id >= 0;
-        if error_code == ErrorCode::InconsistentClusterId {
-            self.abort(reactor, Some("a node of another cluster answers at its address".into()));
-        } else if self.is_identified && expected.is_some_and(|id| id != node_id) {
-            self.abort(reactor, Some(format!("node {node_id} answers at its address")));
-        } else {
-            self.log_in(reactor);
-        }
-    }
-
-    fn is_lapsing(&self, now: Instant) -> bool {
-        matches!(self.session, LoginPhase::Until(_, renewal) if renewal <= now)
-    }
-
-    /// Begins the first login of the connection, or a further one. It does nothing if none is due.
-    fn log_in<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>) {
-        let (LoginPhase::Due(credentials) | LoginPhase::Until(credentials, _)) = &self.session
-        else {
-            return;
-        };
-        let mut nonce = login::Nonce::default();
-        ringlog_shard::fs::random(&mut nonce).expect("the kernel's random source works");
-        let (login, step) = ClientLogin::begin(credentials, nonce);
-        self.take_step(reactor, Arc::clone(credentials), login, step);
-    }
-
-    fn take_step<M: Send + 'static>(
-        &mut self,
-        reactor: &mut Reactor<M>,
-        credentials: Arc<SaslCredentials>,
-        login: ClientLogin,
-        step: ClientLoginStep,
-    ) {
-        self.session = match step {
-            ClientLoginStep::Call(api, body) => {
-                let version = login::VERSION;
-                let timeout = CONNECT_TIMEOUT;
-                self.post_as(reactor, api, version, |out| out.extend(body));
-                self.state =
-                    LinkState::Waiting { api, version, timeout, deadline: reactor.now() + timeout };
-                LoginPhase::LoggingIn(credentials, login)
-            }
-            ClientLoginStep::Done(lifetime) => {
-                let renewal = lifetime.and_then(|it| reactor.now().checked_add(it / 4 * 3));
-                renewal.map_or(LoginPhase::Open, |at| LoginPhase::Until(credentials, at))
-            }
-        };
+        let mut out = Vec::new();
+        self.protocol = Some(ClientConnection::open(greeting, reactor.now(), &mut out));
+        self.transmit(reactor, &out, CONNECT_TIMEOUT);
     }
 
     fn back_off(&mut self, now: Instant) {
-        self.paused_until = self.paused_until.max(Some(now + backoff(self.failures)));
-        self.failures = self.failures.saturating_add(1);
+        self.paused_until = self.paused_until.max(Some(now + self.retries.failed()));
         self.attempt += 1;
     }
 
     /// The newest version of `api` that both sides speak.
     pub fn version(&self, api: &Api) -> Option<i16> {
-        let theirs = self.versions.iter().find(|theirs| theirs.api_key == api.key)?;
-        Some(theirs.max_version.min(api.max)).filter(|it| *it >= theirs.min_version.max(api.min))
+        self.protocol.as_ref()?.version(api)
     }
 
     /// Sends the request that `make` builds for the negotiated version, after
@@ -455,16 +390,17 @@ impl OutgoingLink {
     pub fn send<M: Send + 'static, R: Message>(
         &mut self,
         reactor: &mut Reactor<M>,
-        api: &'static Api,
+        api: &Api,
         timeout: Duration,
         make: impl FnOnce(i16) -> R,
     ) {
-        let Some(version) = self.version(api).filter(|_| self.conn.is_some()) else {
+        let (Some(version), Some(protocol)) = (self.version(api), &mut self.protocol) else {
             return self.abort(reactor, Some(format!("it does not serve {}", api.name)));
         };
-        self.post(reactor, api, |out| make(version).write(version, out));
-        self.state =
-            LinkState::Waiting { api, version, timeout, deadline: reactor.now() + timeout };
+        let mut out = Vec::new();
+        protocol
+            .send(reactor.now(), api, version, &mut out, |out| make(version).write(version, out));
+        self.transmit(reactor, &out, timeout);
     }
 
     /// Sends a request without waiting for a response, after [`OutgoingLink::poll`] has allowed it.
@@ -475,25 +411,31 @@ impl OutgoingLink {
         api: &Api,
         body: impl FnOnce(&mut Vec<u8>),
     ) {
-        if let Some(version) = self.version(api) {
-            self.post_as(reactor, api, version, body);
+        if let (Some(version), Some(protocol)) = (self.version(api), &mut self.protocol) {
+            let mut out = Vec::new();
+            protocol.post(api, version, &mut out, body);
+            self.write(reactor, &out);
         }
     }
 
-    fn post_as<M: Send + 'static>(
+    /// Sends a request whose response has to begin within `timeout`.
+    fn transmit<M: Send + 'static>(
         &mut self,
         reactor: &mut Reactor<M>,
-        api: &Api,
-        version: i16,
-        body: impl FnOnce(&mut Vec<u8>),
+        request: &[u8],
+        timeout: Duration,
     ) {
+        if self.conn.is_some() {
+            self.write(reactor, request);
+            self.state = LinkState::Waiting { timeout, deadline: reactor.now() + timeout };
+        }
+    }
+
+    fn write<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, request: &[u8]) {
         let Some(conn) = self.conn else { return };
-        self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
-        let client_id = Some(&*self.client_id);
-        let request = client::encode_request(api, version, self.correlation_id, client_id, body);
         self.traffic.requests += 1;
         self.traffic.bytes_out += request.len() as u64;
-        reactor.send(conn, &request);
+        reactor.send(conn, request);
     }
 
     /// Turns an idle connection into a stream, which fails if the peer is silent for `timeout`. The
@@ -504,13 +446,13 @@ impl OutgoingLink {
 
     /// Notes that bytes have arrived, and whether they have completed a valid message.
     pub fn heard(&mut self, now: Instant, is_valid: bool) {
-        if let LinkState::Waiting { timeout, deadline, .. }
+        if let LinkState::Waiting { timeout, deadline }
         | LinkState::Streaming { timeout, deadline } = &mut self.state
         {
             *deadline = now + *timeout;
         }
         if is_valid {
-            self.failures = 0;
+            self.retries.succeeded();
         }
     }
 
@@ -520,60 +462,53 @@ impl OutgoingLink {
         reactor: &mut Reactor<M>,
         bytes: &[u8],
     ) -> Option<ResponseFrame> {
-        let response = self.assemble(reactor.now(), bytes).unwrap_or_else(|why| {
-            self.abort(reactor, Some(why.to_string()));
+        self.assemble(reactor, bytes).unwrap_or_else(|failure| {
+            self.abort(reactor, Some(failure.to_string()));
             None
-        })?;
-        self.state = LinkState::Idle;
-        self.traffic.responses += 1;
-        self.traffic.bytes_in += response.frame.len() as u64;
-        if response.api.key == api_versions::API.key {
-            let response = self.decode(reactor, &response)?;
-            self.greeted(reactor, response);
-            return None;
-        }
-        match std::mem::replace(&mut self.session, LoginPhase::Open) {
-            LoginPhase::LoggingIn(credentials, mut login) => {
-                match login.advance(response.body()) {
-                    Ok(step) => self.take_step(reactor, credentials, login, step),
-                    Err(why) => self.abort(reactor, Some(why.to_string())),
-                }
-                return None;
-            }
-            session => self.session = session,
-        }
-        self.failures = 0;
-        Some(response)
+        })
     }
 
-    fn assemble(
+    fn assemble<M: Send + 'static>(
         &mut self,
-        now: Instant,
+        reactor: &mut Reactor<M>,
         bytes: &[u8],
-    ) -> Result<Option<ResponseFrame>, BadResponse> {
-        let LinkState::Waiting { api, version, timeout, ref mut deadline } = self.state else {
-            return Err(BadResponse::Unasked);
+    ) -> Result<Option<ResponseFrame>, Failure> {
+        let (LinkState::Waiting { timeout, deadline }, Some(protocol)) =
+            (&mut self.state, &mut self.protocol)
+        else {
+            return Err(Failure::Unasked);
         };
-        *deadline = now + timeout;
-        self.input.extend_from_slice(bytes);
-        let size = frame::frame_size(&self.input, RESPONSE_BYTES_MAX)
-            .map_err(|_| BadResponse::OtherProtocol)?;
-        let Some(size) = size.filter(|size| *size <= self.input.len()) else { return Ok(None) };
-        let frame = std::mem::take(&mut self.input);
-        match header::parse_response(api, version, &frame[frame::SIZE_BYTES..]) {
-            Ok((id, body)) if id == self.correlation_id && size == frame.len() => {
-                let body_at = size - body.len();
-                Ok(Some(ResponseFrame { api, version, frame, body_at }))
-            }
-            _ => Err(BadResponse::Mismatch { api: api.name }),
+        *deadline = reactor.now() + *timeout;
+        self.input.extend(bytes);
+        let Some(frame) = self.input.take_frame()? else { return Ok(None) };
+        if !self.input.is_empty() {
+            return Err(Failure::Unasked);
         }
+        self.state = LinkState::Idle;
+        self.traffic.responses += 1;
+        self.traffic.bytes_in += frame.len() as u64;
+        let mut out = Vec::new();
+        match protocol.receive(reactor.now(), &frame[frame::SIZE_BYTES..], &mut out)? {
+            Received::Response(sent, body) => {
+                self.retries.succeeded();
+                let body_at = frame.len() - body.len();
+                return Ok(Some(ResponseFrame {
+                    api: sent.api,
+                    version: sent.version,
+                    frame,
+                    body_at,
+                }));
+            }
+            Received::Handshake if out.is_empty() => {}
+            Received::Handshake => self.transmit(reactor, &out, CONNECT_TIMEOUT),
+        }
+        Ok(None)
     }
 
     /// The connection, and what has arrived of the response if one to `api` is awaited.
     pub fn arriving(&mut self, api: &Api) -> Option<(ConnId, &mut Vec<u8>)> {
-        let is_awaited =
-            matches!(self.state, LinkState::Waiting { api: sent, .. } if sent.key == api.key);
-        Some((self.conn.filter(|_| is_awaited)?, &mut self.input))
+        let is_awaited = self.awaited().is_some_and(|awaited| awaited.key == api.key);
+        Some((self.conn.filter(|_| is_awaited)?, self.input.arrived()))
     }
 
     /// Decodes a response. A malformed one closes the connection. So does NOT_CONTROLLER: one name
@@ -583,7 +518,7 @@ impl OutgoingLink {
         reactor: &mut Reactor<M>,
         response: &ResponseFrame,
     ) -> Option<R> {
-        let why = |error| Some(format!("malformed {} response: {error}", response.api.name));
+        let why = |error| Some(Failure::Malformed(response.api.name, error).to_string());
         let decoded = R::read(response.version, response.body())
             .map_err(|error| self.abort(reactor, why(error)))
             .ok()?;
@@ -600,8 +535,7 @@ impl OutgoingLink {
 
     /// Keeps a response's memory for the next one.
     pub fn recycle(&mut self, response: ResponseFrame) {
-        self.input = response.frame;
-        self.input.clear();
+        self.input.recycle(response.frame);
     }
 
     /// Closes the connection. `fault` says what the peer did wrong, if anything.
@@ -617,7 +551,7 @@ impl OutgoingLink {
     /// Its connection has ended. Returns what went wrong, if anything did.
     pub fn closed(&mut self, now: Instant, why: CloseReason) -> Option<String> {
         self.conn = None;
-        self.input = Vec::new();
+        self.input = FrameBuffer::new(RESPONSE_BYTES_MAX);
         let fault = match std::mem::replace(&mut self.state, LinkState::Down) {
             LinkState::Closing(fault) => fault?,
             _ => why.error().map_or("it closed the connection".into(), |error| error.to_string()),

@@ -1,14 +1,12 @@
 //! Connects to brokers and controllers by their addresses. Host names are resolved without blocking
-//! the calling thread.
-//!
-//! Invariant: a connection uses the result of a recent lookup. Only while the name service fails or
-//! is slow does it use the last known address, so that the cluster outlives that service.
+//! the calling thread, by the rules of [`NameLookup`].
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use ringlog_client_core::{LOOKUP_SPAN, NameLookup, Resolution};
 use ringlog_config::cluster::ClusterConfig;
 use ringlog_shard::tls::ClientTls;
 use ringlog_shard::{ConnId, Pipe, Reactor};
@@ -17,21 +15,12 @@ use ringlog_wire::sasl::login::SaslCredentials;
 
 use crate::own_controller::{BrokerMessage, OwnController};
 
-/// For how long after its start a lookup serves new connections, and so how long they wait for it.
-/// It is a small part of a broker's session of 2 seconds.
-const LOOKUP_SPAN: Duration = Duration::from_millis(200);
+/// How long a connection to another cluster waits for its name's first lookup. This is the default
+/// of `socket.connection.setup.timeout.ms` in Kafka's clients.
+const CLIENT_PATIENCE: Duration = Duration::from_secs(10);
 
 /// How soon to call again after [`ConnectOutcome::Resolving`].
 pub const LOOKUP_POLL: Duration = Duration::from_millis(2);
-
-#[derive(Default)]
-struct DnsEntry {
-    /// The result of the last lookup that has succeeded.
-    found: Vec<SocketAddr>,
-    /// When the last lookup began.
-    began: Option<Instant>,
-    is_running: bool,
-}
 
 /// The outcome of [`AddressResolver::connect`].
 pub enum ConnectOutcome {
@@ -52,9 +41,9 @@ impl ConnectOutcome {
     }
 }
 
-type Cache = Mutex<BTreeMap<Address, DnsEntry>>;
+type Cache = Mutex<BTreeMap<Address, NameLookup>>;
 
-fn lock(cache: &Cache) -> MutexGuard<'_, BTreeMap<Address, DnsEntry>> {
+fn lock(cache: &Cache) -> MutexGuard<'_, BTreeMap<Address, NameLookup>> {
     cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -79,6 +68,8 @@ pub struct ListenerSecurity {
 /// A cache of the addresses of brokers and controllers. Background threads fill it.
 pub struct AddressResolver {
     cache: Arc<Cache>,
+    /// How long a connection waits for a name that has never had an address.
+    patience: Duration,
     own: Option<OwnController>,
     brokers: ListenerSecurity,
     controllers: ListenerSecurity,
@@ -93,16 +84,28 @@ impl AddressResolver {
         };
         AddressResolver {
             cache: Arc::default(),
+            // A node has other controllers to try meanwhile, and its next attempt gets the answer.
+            patience: LOOKUP_SPAN,
             own,
             brokers: protection(&config.broker_tls, &config.broker_login),
             controllers: protection(&config.controller_tls, &config.controller_login),
         }
     }
 
-    /// A resolver for the brokers of another cluster, which demand this `security`.
-    pub fn for_other_cluster(security: ListenerSecurity) -> AddressResolver {
-        let controllers = ListenerSecurity::default();
-        AddressResolver { cache: Arc::default(), own: None, brokers: security, controllers }
+    /// A resolver for the brokers of another cluster.
+    pub fn for_other_cluster() -> AddressResolver {
+        AddressResolver {
+            cache: Arc::default(),
+            patience: CLIENT_PATIENCE,
+            own: None,
+            brokers: ListenerSecurity::default(),
+            controllers: ListenerSecurity::default(),
+        }
+    }
+
+    /// Sets what the brokers demand of the next connections.
+    pub fn set_security(&mut self, brokers: ListenerSecurity) {
+        self.brokers = brokers;
     }
 
     /// What the listener at `address` demands. The process's own controller demands nothing.
@@ -139,44 +142,43 @@ impl AddressResolver {
             (own.post)(BrokerMessage::Connect(far));
             return ConnectOutcome::Begun(reactor.adopt(near), None);
         }
-        match self.resolve(address, since, reactor.now()) {
-            (_, true) => ConnectOutcome::Resolving,
-            (found, false) if found.is_empty() => ConnectOutcome::Failed,
-            (found, false) => ConnectOutcome::to(reactor, found[attempt % found.len()]),
+        if let Ok(ip) = address.host.parse() {
+            return ConnectOutcome::to(reactor, SocketAddr::new(ip, address.port));
+        }
+        let now = reactor.now();
+        let resolution =
+            self.look_up(address, since, now)[address].resolve(now, attempt, self.patience);
+        match resolution {
+            Resolution::Found(socket) => ConnectOutcome::to(reactor, socket),
+            Resolution::Pending => ConnectOutcome::Resolving,
+            Resolution::Unknown => ConnectOutcome::Failed,
         }
     }
 
     /// Whether the name's last lookup no longer had `socket`. It also starts the next lookup.
     pub fn has_moved(&self, address: &Address, socket: SocketAddr, now: Instant) -> bool {
-        !self.resolve(address, now, now).0.contains(&socket)
+        match address.host.parse() {
+            Ok(ip) => socket != SocketAddr::new(ip, address.port),
+            Err(_) => !self.look_up(address, now, now)[address].leads_to(socket),
+        }
     }
 
-    /// Starts a lookup, unless the last one was recent at the time `since`. Returns the last known
-    /// addresses, and whether newer ones are worth waiting for.
-    fn resolve(&self, address: &Address, since: Instant, now: Instant) -> (Vec<SocketAddr>, bool) {
-        if let Ok(ip) = address.host.parse() {
-            return (vec![SocketAddr::new(ip, address.port)], false);
-        }
-        let is_recent = |entry: &DnsEntry, at| entry.began.is_some_and(|it| it + LOOKUP_SPAN > at);
+    /// Starts a lookup if one is due. The returned cache has an entry for `address`.
+    fn look_up(
+        &self,
+        address: &Address,
+        since: Instant,
+        now: Instant,
+    ) -> MutexGuard<'_, BTreeMap<Address, NameLookup>> {
         let mut cache = lock(&self.cache);
-        let entry = cache.entry(address.clone()).or_default();
-        if !entry.is_running && !is_recent(entry, since) {
-            entry.began = Some(now);
-            entry.is_running = self.look_up(address.clone()).is_ok();
-        }
-        (entry.found.clone(), entry.is_running && is_recent(entry, now))
-    }
-
-    fn look_up(&self, address: Address) -> std::io::Result<()> {
-        let cache = Arc::clone(&self.cache);
-        ringlog_shard::net::look_up(address.host.clone(), address.port, move |mut found| {
-            found.sort_by_key(|it| (it.is_ipv6(), *it));
-            let mut cache = lock(&cache);
-            let entry = cache.entry(address).or_default();
-            entry.is_running = false;
-            if !found.is_empty() {
-                entry.found = found;
+        let lookup = cache.entry(address.clone()).or_default();
+        if lookup.begin_if_due(since, now) {
+            let (shared, key) = (Arc::clone(&self.cache), address.clone());
+            let done = move |found| lock(&shared).entry(key).or_default().finished(found);
+            if ringlog_shard::net::look_up(address.host.clone(), address.port, done).is_err() {
+                lookup.finished(Vec::new());
             }
-        })
+        }
+        cache
     }
 }

@@ -16,11 +16,9 @@
 //! | `tier` | uploads to the bucket, and reads from it |
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
 //! | `logs` | opening, checkpointing, moving and closing logs; retention and compaction |
-//! | `disk` | the journal, and the reads and writes of logs |
-//! | `context` | the state that all components above share, such as the table of open logs |
+//! | `context` | the state that all components above share, such as the [store](ringlog_store) of logs |
 //! | `message` | what the components tell each other, within a shard and between threads |
-//! | `files` | open handles, reads in progress and cached reads |
-//! | `memory` | the account of the shard's memory |
+//! | `memory` | what slow consumers and waiting producers may hold; loans between shards |
 //!
 //! A component that has something to tell a higher layer emits an event, and `components` delivers
 //! it.
@@ -28,7 +26,7 @@
 //! A produce request goes from `clients/frames.rs` through `Components::request` to
 //! `requests/produce.rs`, which checks and appends each batch on the shard that owns its log. At
 //! the end of the turn, `Components::commit` (see the table in `service/periodic.rs`) passes the
-//! batch to `disk/journal`, and `disk/writer.rs` writes the segment later. A log that bypasses the
+//! batch to the store's journal, and the store writes the segment later. A log that bypasses the
 //! journal writes its segment at once. With acks = all, the acknowledgement also waits for the
 //! in-sync replicas.
 //!
@@ -40,8 +38,6 @@ mod clients;
 mod components;
 mod context;
 mod coordinators;
-mod disk;
-mod files;
 mod logs;
 mod memory;
 mod message;

@@ -16,6 +16,7 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::names::TOPIC_NAME_BYTES_MAX;
 use ringlog_wire::Uuid;
+use ringlog_wire::api::fetch::next_session_epoch;
 use ringlog_wire::error::ErrorCode;
 
 use crate::replica::TopicName;
@@ -382,7 +383,7 @@ impl FetchSessionCache {
         };
         let mut session = FetchSession {
             id,
-            epoch: next_epoch(EPOCH_FIRST),
+            epoch: next_session_epoch(EPOCH_FIRST),
             owner,
             created_ms: now_ms,
             used_ms: now_ms,
@@ -542,7 +543,7 @@ impl FetchSessionCache {
             session.forget(named, *index);
         }
         session.used_ms = now_ms;
-        session.epoch = next_epoch(session.epoch);
+        session.epoch = next_session_epoch(session.epoch);
         let is_empty = session.count() == 0;
         let owner = session.owner;
         self.bytes = self.bytes + session.bytes - before;
@@ -569,11 +570,6 @@ fn topic_bytes(topic: &TopicName) -> usize {
 /// Whether a name is too long for a topic. Such names are not cached.
 fn has_overlong_name(asked: &[RequestedPartition]) -> bool {
     asked.iter().any(|(_, topic, ..)| topic.name.len() > TOPIC_NAME_BYTES_MAX)
-}
-
-/// The session epoch that follows `epoch`. Epochs wrap around to 1.
-pub(crate) fn next_epoch(epoch: i32) -> i32 {
-    if epoch == i32::MAX { 1 } else { epoch + 1 }
 }
 
 #[cfg(test)]

@@ -83,6 +83,6 @@ pub(super) fn read(data: &DataDir, path: &str) -> anyhow::Result<Option<Vec<u8>>
     match data.read_file(Path::new(path)) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(anyhow!("{path} cannot be read: {error}")),
+        Err(error) => Err(anyhow!(error).context(format!("{path} cannot be read"))),
     }
 }

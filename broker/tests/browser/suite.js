@@ -444,7 +444,7 @@ test('a closed console says what to set', async (t) => {
 test("a cluster's overview adds up the traffic of its brokers", async (t) => {
   const nodes = await startCluster();
   const flags = '--rate 1000 --duration 45 --partitions 6 --message-bytes 100 --workers 1';
-  const load = run('ringlog-loadgen', `run keyed ${flags} --bootstrap ${nodes[0].kafka}`.split(' '));
+  const load = run('ringlog-loadgen', `run keyed ${flags} --bootstrap-server ${nodes[0].kafka}`.split(' '));
   t.after(() => load.finally(() => nodes.forEach((node) => node.remove())));
   const you = await Visitor.open(t, browser, nodes[0].url);
   await you.sees('3 of 3');

@@ -1,10 +1,13 @@
-//! Requests in exact versions over a [`Connection`]. Whatever goes wrong fails the test.
+//! Requests in exact versions. Whatever goes wrong fails the test.
+//!
+//! This client has none of the client core's habits, because tests break the rules on purpose: they
+//! write their own bytes, skip responses and ignore throttle times.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::ops::{Deref, DerefMut, Range};
+use std::ops::Range;
 
-use ringlog_client::{Connection, read_frame, requests};
+use ringlog_client::{read_frame, requests};
 use ringlog_shard::{MaybeTlsStream, net};
 use ringlog_wire::api::create_topics::CreateTopicsResponse;
 use ringlog_wire::api::delete_records::{DeleteRecordsPartitionResult, DeleteRecordsResponse};
@@ -16,8 +19,9 @@ use ringlog_wire::api::list_offsets::{
 };
 use ringlog_wire::api::produce::{PartitionProduceResponse, ProduceRequest, ProduceResponse};
 use ringlog_wire::api::{self, Api};
+use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
-use ringlog_wire::{ErrorCode, Reader, Uuid};
+use ringlog_wire::{ErrorCode, Reader, Uuid, header};
 
 use super::{TIMEOUT, eventually};
 
@@ -31,20 +35,9 @@ pub struct Topic {
 }
 
 /// A connection to a broker.
-pub struct Client(Connection);
-
-impl Deref for Client {
-    type Target = Connection;
-
-    fn deref(&self) -> &Connection {
-        &self.0
-    }
-}
-
-impl DerefMut for Client {
-    fn deref_mut(&mut self) -> &mut Connection {
-        &mut self.0
-    }
+pub struct Client {
+    pub stream: MaybeTlsStream<TcpStream>,
+    correlation_id: i32,
 }
 
 impl Client {
@@ -59,9 +52,7 @@ impl Client {
 
     /// Wraps an existing stream, which may have TLS.
     pub fn over(stream: MaybeTlsStream<TcpStream>) -> Client {
-        let mut connection = Connection::new(stream, CLIENT_ID);
-        connection.response_bytes_max = u32::MAX;
-        Client(connection)
+        Client { stream, correlation_id: 0 }
     }
 
     /// Sends a request and returns its correlation id.
@@ -77,14 +68,29 @@ impl Client {
         version: i16,
         request: &Q,
     ) -> i32 {
-        self.0.client_id = client_id.into();
-        self.0.send(api, version, |out| request.write(version, out)).expect("the broker reads")
+        let sent = self.try_send(client_id, api, version, |out| request.write(version, out));
+        sent.expect("the broker reads")
+    }
+
+    /// Sends the request whose body `write` writes, and returns its correlation id.
+    pub fn try_send(
+        &mut self,
+        client_id: &str,
+        api: &Api,
+        version: i16,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> io::Result<i32> {
+        self.correlation_id += 1;
+        let frame = encode_request(api, version, self.correlation_id, Some(client_id), write);
+        self.stream.write_all(&frame).map(|()| self.correlation_id)
     }
 
     /// Reads the response to request `id`. Fails if bytes are left over after decoding.
     pub fn receive<R: Message>(&mut self, api: &Api, version: i16, id: i32) -> R {
-        let body = self.0.receive(api, version, id).expect("an answer");
-        let mut input = Reader::new(&body);
+        let frame = self.frame().expect("an answer");
+        let (answered, body) = header::parse_response(api, version, &frame).expect("a header");
+        assert_eq!(answered, id, "the answers are in order");
+        let mut input = Reader::new(body);
         let response = R::read_from(version, &mut input).expect("an answer in its version");
         assert_eq!(input.remaining(), 0, "{} v{version} says more than it should", api.name);
         response
@@ -98,7 +104,7 @@ impl Client {
 
     /// The next frame without its size; `None` when the broker has closed the connection.
     pub fn frame(&mut self) -> Option<Vec<u8>> {
-        match read_frame(&mut self.0.stream, u32::MAX) {
+        match read_frame(&mut self.stream, u32::MAX) {
             Ok(frame) => Some(frame),
             Err(error) if error.kind() == ErrorKind::Other => panic!("not a frame: {error}"),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {

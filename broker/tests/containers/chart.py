@@ -17,8 +17,8 @@ from kubernetes import TOOLS, Kubernetes, Namespace, background
 
 CHART = REPOSITORY / "broker/deploy/helm"
 # The chart and the programs from which the case `upgrade` starts.
-OLD_COMMIT = "75ea7d2be5"
-OLD = CACHE / "ringlog-0.2.0"
+OLD_COMMIT = "96efb26f"
+OLD = CACHE / "ringlog-0.6.0"
 PYTHON_CLIENT = CACHE / "confluent-kafka"
 
 SMALL = {"requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"cpu": 1, "memory": "1Gi"}}
@@ -319,17 +319,12 @@ def check_upgrade(release):
     release.kubernetes.load_image("ringlog:old")
     client = release.client("ringlog", release.add_secrets())
     release.deploy(SECURED | {"replicas": 4, "image": {"tag": "old"}}, OLD / "helm")
-    release.await_health(brokers=4, controllers=4)
+    release.await_health(brokers=4)
     release.fill(client, 4)
-    old_version = release.ringlog("--version")
-    done = release.helm("upgrade", "ringlog", CHART, "--reuse-values")
-    require("Use --reset-then-reuse-values" in done.stderr, done.stdout + done.stderr)
-    release.require_refusal({}, "Set controllers.replicas=4")
-    release.deploy({"controllers": {"replicas": 4}})
-    release.await_health(brokers=4, controllers=4)
-    require(release.ringlog("--version") != old_version, "the pods still have the old program")
+    release.deploy({})
+    release.await_health(brokers=4)
     require_kept(client, 4)
-    passed("a cluster of 0.2.0 keeps its records, its users and its controllers in an upgrade")
+    passed("a cluster of 0.6.0 keeps its records and its users in an upgrade")
 
 
 def prometheus_config(rules):

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand, ValueEnum};
-use ringlog_client::{BrokerClient, Error};
+use ringlog_client::{Advice, BrokerClient, Error};
 use ringlog_metadata::access::acls::{ALLOW, ANY, DENY, LITERAL, MATCH, PREFIXED, WILDCARD};
 use ringlog_metadata::access::{AclOperation, Resource, ResourceKind};
 use ringlog_wire::ErrorCode;
@@ -207,6 +207,10 @@ pub(crate) fn check_can_match(acl: &DeleteAclsFilter) -> Result<(), Error> {
             )));
         }
         check_spaces(name)?;
+        if name.contains(",User:") || name.contains(";User:") {
+            let why = format!("the name {name:?} would never match. An ACL has one principal");
+            return Err(Error::invalid(why));
+        }
     }
     let kind = ResourceKind::from_code(acl.resource_type_filter);
     let (Some(kind), Some(name)) = (kind, &acl.resource_name_filter) else { return Ok(()) };
@@ -423,16 +427,15 @@ fn row(numbers: [i8; 4], texts: [&str; 3]) -> Acl {
 }
 
 fn check(code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
-    let advice = match code {
-        ErrorCode::None => return Ok(()),
-        ErrorCode::ClusterAuthorizationFailed => {
-            ". Listing ACLs needs Describe on the cluster, and changing them needs Alter"
-        }
-        _ => "",
-    };
-    let mut error = Error::of_code(code, message);
-    error.message += advice;
-    Err(error)
+    let error = Error::of_code(code, message);
+    match code {
+        ErrorCode::None => Ok(()),
+        ErrorCode::ClusterAuthorizationFailed => Err(error.with_advice(Advice::Other(
+            "log in as another user, or ask an administrator for an ACL. Listing ACLs needs \
+             Describe on the cluster, and changing them needs Alter",
+        ))),
+        _ => Err(error),
+    }
 }
 
 pub(crate) fn add(

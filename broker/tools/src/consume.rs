@@ -9,8 +9,8 @@ use ringlog_client::{
     Admin, BootstrapServers, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result,
     StartPosition, UncommittedReason, UndecodablePayload, counted,
 };
-use ringlog_config::parse_bytes;
 use ringlog_schemas::{MessageDecoder, SchemaWorkers};
+use ringlog_wire::text::parse_size;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::connect::ConnectArgs;
@@ -57,7 +57,7 @@ pub struct ConsumeArgs {
     #[arg(long)]
     read_committed: bool,
     /// Cut each key and value to this size, such as 1K
-    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_bytes: Option<u64>,
     #[command(flatten)]
     registry: RegistryArgs,

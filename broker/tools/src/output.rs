@@ -16,7 +16,7 @@ static OUTPUT_FAILURE: OnceLock<io::Error> = OnceLock::new();
 /// Prints an error, and returns the exit code of its kind. `docs/starting/commands.md` lists the
 /// codes.
 pub fn report(error: &Error) -> ExitCode {
-    error.message.lines().for_each(warn);
+    error.to_string().lines().for_each(warn);
     ExitCode::from(match error.kind {
         ErrorKind::Other => 1,
         // This is also clap's code for a wrong command line.
@@ -144,6 +144,9 @@ pub fn size(bytes: i64) -> String {
 /// The action has failed for a name.
 pub fn each(names: &[String], mut action: impl FnMut(&str) -> Result<()>) -> Result<()> {
     let errors = names.iter().filter_map(|name| action(name).err());
-    let joined = errors.reduce(|all, next| Error { message: format!("{all}\n{next}"), ..all });
+    let joined = errors.reduce(|all, next| {
+        let both = format!("{all}\n{next}");
+        all.reworded(both)
+    });
     joined.map_or(Ok(()), Err)
 }

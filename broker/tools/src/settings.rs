@@ -286,7 +286,7 @@ mod tests {
         assert_eq!(read("x=a=b"), pair("x", "a=b"));
         assert_eq!(read("x="), pair("x", ""));
         for bad in ["retention.ms", "=5", ""] {
-            assert!(read(bad).unwrap_err().message.contains("KEY=VALUE"), "{bad}");
+            assert!(read(bad).unwrap_err().reason.contains("KEY=VALUE"), "{bad}");
         }
     }
 }

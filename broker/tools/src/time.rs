@@ -7,10 +7,6 @@ use chrono::{DateTime, Datelike, SecondsFormat};
 use regex::Regex;
 use ringlog_client::wall_ms;
 
-const MINUTE_MS: i64 = 60_000;
-const DAY_MS: i64 = 24 * 60 * MINUTE_MS;
-const UNITS: [(&str, i64); 4] =
-    [("s", 1000), ("m", MINUTE_MS), ("h", 60 * MINUTE_MS), ("d", DAY_MS)];
 /// The years that can be written and read.
 const YEARS: std::ops::RangeInclusive<i32> = 1970..=9999;
 
@@ -30,15 +26,15 @@ fn parse_date(text: &str) -> Option<i64> {
 }
 
 fn parse_duration_ms(text: &str) -> Option<i64> {
-    UNITS.iter().find_map(|(name, unit)| {
-        let count: u32 = text.strip_suffix(name)?.parse().ok()?;
-        Some(i64::from(count) * unit)
-    })
+    // To humantime, `5M` is five months, and most who write it mean minutes.
+    let duration = humantime::parse_duration(text).ok().filter(|_| !text.contains('M'))?;
+    duration.as_millis().try_into().ok()
 }
 
 /// Reads a duration such as `2m`, or a number of seconds.
 pub(crate) fn parse_seconds(text: &str) -> anyhow::Result<u32> {
-    let seconds = parse_duration_ms(text).and_then(|ms| u32::try_from(ms / 1000).ok());
+    let whole = parse_duration_ms(text).filter(|ms| ms % 1000 == 0);
+    let seconds = whole.and_then(|ms| u32::try_from(ms / 1000).ok());
     seconds.or(text.parse().ok()).context("expected seconds, or a duration such as 90s, 15m or 2h")
 }
 
@@ -54,7 +50,7 @@ const MS_MIN: i64 = 100_000_000_000;
 pub fn parse(text: &str) -> anyhow::Result<i64> {
     let ago = parse_duration_ms(text).map(|duration| wall_ms() - duration);
     let ms = text.parse().ok().filter(|ms| *ms == 0 || *ms >= MS_MIN);
-    let time = ago.or(ms).or_else(|| parse_date(text));
+    let time = ms.or(ago).or_else(|| parse_date(text));
     time.context(
         "expected a time such as 2026-12-24T18:00:00Z, a duration before now such as 90s, 15m, 2h \
          or 7d, or milliseconds since 1970 with at least 12 digits",

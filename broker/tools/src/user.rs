@@ -213,6 +213,20 @@ fn password(user: &PasswordArgs) -> Result<Secret, Error> {
         }
     };
     match text.trim_end_matches(['\r', '\n']) {
+        "" if user.password_file.is_some() => Err(Error::invalid("--password-file is empty")),
+        // Most likely the file has more than the password, and its user could never log in.
+        password if password.contains('\n') => {
+            Err(Error::invalid("the password has several lines. Give the password alone"))
+        }
+        password
+            if password != password.trim()
+                && std::env::var(PASSWORD_VARIABLE).ok().as_deref() != Some(password) =>
+        {
+            Err(Error::invalid(format!(
+                "the password begins or ends with white space. If that belongs to it, give it in \
+                 {PASSWORD_VARIABLE}"
+            )))
+        }
         "" => Err(Error::invalid(format!(
             "there is no password. Give it with --password-file, in {PASSWORD_VARIABLE}, or \
              through a pipe"

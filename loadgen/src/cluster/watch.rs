@@ -42,7 +42,7 @@ fn directories(control: &mut ControlConnection) -> Result<Vec<LogDirectory>, Err
 
 impl Cluster {
     fn brokers(&self) -> Vec<i32> {
-        self.view().addresses.keys().copied().collect()
+        self.view().addresses.advertised().keys().copied().collect()
     }
 
     /// The log directories of those brokers that answer and that let this user see them.

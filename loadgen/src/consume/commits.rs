@@ -65,7 +65,7 @@ impl OffsetCommitter {
             let group_id = self.group.clone();
             let topics = topics.collect();
             let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
-            self.link.send(cx.now, &API, |version, out| request.write(version, out));
+            self.link.send(cx.instant, &API, |version, out| request.write(version, out));
             self.due_at = cx.now + self.interval;
         }
         self.link.flush(cx);

@@ -75,7 +75,7 @@ impl ReportedSettings {
     }
 
     fn add_cluster(&mut self, cluster: &Cluster) {
-        let addresses = cluster.view().addresses.clone();
+        let addresses = cluster.view().addresses.advertised().clone();
         let is_loopback = |address: &String| {
             address.to_socket_addrs().is_ok_and(|mut all| all.any(|it| it.ip().is_loopback()))
         };

@@ -213,7 +213,7 @@ fn workload_name(options: &RunOptions) -> String {
 fn setup(SharedRunState { options, cluster, .. }: &SharedRunState<'_>) -> String {
     let sets = if options.topics.per_topic { cluster.topics.len() } else { 1 };
     let counts = [
-        (cluster.view().addresses.len(), "broker"),
+        (cluster.view().addresses.advertised().len(), "broker"),
         (cluster.topics.len(), "topic"),
         (cluster.partitions(), "partition"),
         (cluster.topics[0].replicas, "replica"),

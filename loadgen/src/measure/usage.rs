@@ -70,7 +70,7 @@ impl UsageProbe {
         } else if !cluster.is_ringlog() {
             return UsageProbe::default();
         }
-        let addresses = cluster.view().addresses.clone();
+        let addresses = cluster.view().addresses.advertised().clone();
         let metrics = MetricsEndpoints::find(&addresses, metrics_port);
         UsageProbe { needs_metrics: true, metrics, ..UsageProbe::default() }
     }

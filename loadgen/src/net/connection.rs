@@ -1,8 +1,5 @@
 //! A non-blocking connection that sends bytes and receives frames. It does not interpret them.
 //!
-//! Invariants: each frame is delivered whole and once. No frame is larger than `FRAME_BYTES_MAX`,
-//! and the receive buffer never grows past what one frame needs.
-//!
 //! Polling is edge-triggered, so a receive continues until the socket would block or a read is
 //! short. Once the poll has reported that the peer closed, a receive also continues after a short
 //! read, because the close would not be reported again.
@@ -13,15 +10,13 @@ use std::net::TcpStream as BlockingStream;
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use ringlog_client_core::FrameBuffer;
 use ringlog_shard::MaybeTlsStream;
-use ringlog_wire::frame;
 
 use crate::error::Error;
 
 /// The largest response accepted, in bytes. It is the highest value of --fetch-max-bytes.
-pub const FRAME_BYTES_MAX: u32 = i32::MAX as u32;
-
-const RECEIVE_BYTES_MIN: usize = 64 * 1024;
+const FRAME_BYTES_MAX: u32 = i32::MAX as u32;
 
 /// The events that the poll reported for a connection.
 #[derive(Clone, Copy, Debug)]
@@ -47,9 +42,7 @@ impl From<&Event> for SocketReadiness {
 pub struct Connection {
     stream: MaybeTlsStream<TcpStream>,
     peer: String,
-    incoming: Vec<u8>,
-    start: usize,
-    filled: usize,
+    incoming: FrameBuffer,
     is_writable: bool,
     has_ended: bool,
 }
@@ -71,9 +64,7 @@ impl Connection {
         Ok(Connection {
             stream,
             peer: peer.to_owned(),
-            incoming: vec![0; RECEIVE_BYTES_MIN],
-            start: 0,
-            filled: 0,
+            incoming: FrameBuffer::new(FRAME_BYTES_MAX),
             is_writable: true,
             has_ended: false,
         })
@@ -120,14 +111,17 @@ impl Connection {
         &mut self,
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
+        let refused = |error| Error::protocol(format!("{} sent a frame: {error}", self.peer));
         loop {
-            self.reserve_frame()?;
-            let available = self.incoming.len() - self.filled;
-            match self.stream.read(&mut self.incoming[self.filled..]) {
+            let room = self.incoming.room().map_err(refused)?;
+            let available = room.len();
+            match self.stream.read(room) {
                 Ok(0) => return Err(self.closed()),
                 Ok(read) => {
-                    self.filled += read;
-                    self.deliver(&mut each)?;
+                    self.incoming.filled(read);
+                    while let Some(frame) = self.incoming.next_frame().map_err(refused)? {
+                        each(frame)?;
+                    }
                     if read < available && !self.has_ended && !self.stream.has_tls() {
                         return Ok(());
                     }
@@ -142,41 +136,6 @@ impl Connection {
     fn closed(&self) -> Error {
         let error = io::Error::new(ErrorKind::UnexpectedEof, "the broker closed the connection");
         Error::io(format!("receive from {}", self.peer), error)
-    }
-
-    fn deliver(&mut self, each: &mut impl FnMut(&[u8]) -> Result<(), Error>) -> Result<(), Error> {
-        while let Some(size) = self.next_size()? {
-            if self.filled - self.start < size {
-                break;
-            }
-            each(&self.incoming[self.start + frame::SIZE_BYTES..self.start + size])?;
-            self.start += size;
-        }
-        if self.start == self.filled {
-            self.start = 0;
-            self.filled = 0;
-        }
-        Ok(())
-    }
-
-    fn next_size(&self) -> Result<Option<usize>, Error> {
-        frame::frame_size(&self.incoming[self.start..self.filled], FRAME_BYTES_MAX)
-            .map_err(|error| Error::protocol(format!("{} sent a frame: {error}", self.peer)))
-    }
-
-    /// Makes room in the receive buffer, enough for the whole current frame if its size is known.
-    fn reserve_frame(&mut self) -> Result<(), Error> {
-        let size = self.next_size()?.unwrap_or(frame::SIZE_BYTES);
-        if self.start + size > self.incoming.len() || self.filled == self.incoming.len() {
-            self.incoming.copy_within(self.start..self.filled, 0);
-            self.filled -= self.start;
-            self.start = 0;
-        }
-        if size > self.incoming.len() {
-            self.incoming.resize(size.next_multiple_of(RECEIVE_BYTES_MIN), 0);
-        }
-        assert!(self.filled < self.incoming.len(), "there is room to read into");
-        Ok(())
     }
 }
 

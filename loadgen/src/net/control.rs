@@ -1,15 +1,17 @@
 //! The blocking requests that prepare a run, with their failures in this program's words.
 //!
-//! Every data connection also starts as a `Control`, which connects, negotiates the API versions
-//! and then hands over its stream.
+//! Every data connection also starts as a [`ControlConnection`], which connects, negotiates the API
+//! versions, logs in, and then hands over its stream.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mio::{Registry, Token};
 use ringlog_client::{
-    CallError, FailureCause, ProducerIdentity, SecurityConfig, open_stream, requests,
+    CallError, FailureCause, ProducerIdentity, ResponseLimits, SecurityConfig, login, open_stream,
+    requests,
 };
+use ringlog_client_core::{ClientConnection, Failure, Greeting, advertised_address};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResponse};
 use ringlog_wire::api::init_producer_id::InitProducerIdResponse;
@@ -45,21 +47,24 @@ impl ControlConnection {
     /// # Errors
     /// The broker cannot be reached, or it refuses ApiVersions or the login.
     pub fn connect(address: &str, security: &SecurityConfig) -> Result<ControlConnection, Error> {
-        let failed = |error| explain(error, address);
         let stream = open_stream(address, address, security.tls.as_ref(), CONTROL_TIMEOUT)
             .map_err(|error| Error::io(format!("connect to {address}"), error))?;
-        let mut connection = ringlog_client::Connection::new(stream, CLIENT_ID);
-        let code = connection.ask_versions(api::api_versions::API.max).map_err(failed)?;
-        check(code, || format!("ApiVersions at {address}"))?;
-        if let Some(credentials) = &security.credentials {
-            connection.log_in(credentials).map_err(failed)?;
-        }
+        let greeting = Greeting {
+            client_id: CLIENT_ID.into(),
+            software: CLIENT_ID,
+            version: api::api_versions::API.max,
+            login: security.credentials.clone().map(login),
+            ..Greeting::default()
+        };
+        let connection =
+            ringlog_client::Connection::open(stream, greeting, ResponseLimits::default())
+                .map_err(|error| explain(error, address))?;
         Ok(ControlConnection { connection, peer: address.to_owned() })
     }
 
     /// The level of a feature that is in force in the cluster; 0 when it is not known.
     pub fn feature(&self, name: &str) -> i16 {
-        self.connection.feature(name)
+        self.connection.protocol.feature(name)
     }
 
     /// Waits up to `timeout` for each response from now on.
@@ -74,7 +79,7 @@ impl ControlConnection {
     /// The two sides have no version of `api` in common.
     pub fn negotiate(&self, api: &Api) -> Result<i16, Error> {
         let Api { name, min, max, .. } = api;
-        self.connection.newest_version(api).ok_or_else(|| {
+        self.connection.protocol.version(api).ok_or_else(|| {
             Error::Broker(format!("{} serves no version of {name} from {min} to {max}", self.peer))
         })
     }
@@ -85,8 +90,13 @@ impl ControlConnection {
     }
 
     /// Turns this connection into a non-blocking one, and registers it with the poll.
-    pub(super) fn attach(self, registry: &Registry, token: Token) -> Result<Connection, Error> {
-        Connection::new(self.connection.stream, &self.peer, registry, token)
+    pub(super) fn attach(
+        self,
+        registry: &Registry,
+        token: Token,
+    ) -> Result<(Connection, ClientConnection), Error> {
+        let ringlog_client::Connection { stream, protocol, .. } = self.connection;
+        Ok((Connection::new(stream, &self.peer, registry, token)?, protocol))
     }
 
     /// Requests a producer id and epoch. An idempotent producer gets a new id. A transactional
@@ -114,7 +124,7 @@ impl ControlConnection {
             None => (response.error_code, &response.host, response.port),
         };
         check(code, || format!("FindCoordinator of {key} at {}", self.peer))?;
-        Ok(format!("{host}:{port}"))
+        Ok(advertised_address(host, port).to_string())
     }
 
     /// The offset of each partition at a timestamp, under the given isolation level.
@@ -179,17 +189,21 @@ impl ControlConnection {
     }
 }
 
-fn explain(CallError { api, version, cause }: CallError, peer: &str) -> Error {
-    let what = format!("{api} v{version} at {peer}");
-    Error::Protocol(match cause {
-        FailureCause::Io(error) => return Error::io(what, error),
-        FailureCause::Login(why) => return Error::Broker(format!("{peer}: {why}")),
-        FailureCause::Size(error) => format!("{what}: {error}"),
-        FailureCause::OutOfOrder { sent, received } => {
-            format!("{what}: expected the answer to request {sent}, found {received}")
-        }
-        FailureCause::Decode(error) => format!("answer to {api} v{version} from {peer}: {error}"),
-    })
+fn explain(CallError { api, cause }: CallError, peer: &str) -> Error {
+    let what = format!("{api} at {peer}");
+    match cause {
+        FailureCause::Io(error) => Error::io(what, error),
+        FailureCause::Peer(failure) => explain_failure(failure, what),
+    }
+}
+
+/// The error for a `failure` during `what`.
+pub(super) fn explain_failure(failure: Failure, what: String) -> Error {
+    match failure {
+        Failure::Refused(code) => Error::Refused(what, code),
+        Failure::Login(why) => Error::Broker(format!("{what}: {why}")),
+        failure => Error::Protocol(format!("{what}: {failure}")),
+    }
 }
 
 /// Reads the file of `--command-config`, and warns of the settings that have no effect.

@@ -2,6 +2,7 @@
 //! seconds, and the worker must go on measuring the other brokers meanwhile.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
@@ -19,6 +20,15 @@ pub enum DialTarget {
     Broker(i32),
     /// The broker that FindCoordinator names for this key.
     Coordinator { key_type: i8, key: String },
+}
+
+impl fmt::Display for DialTarget {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DialTarget::Broker(id) => write!(out, "broker {id}"),
+            DialTarget::Coordinator { key, .. } => write!(out, "the coordinator of {key}"),
+        }
+    }
 }
 
 impl DialTarget {

@@ -3,14 +3,15 @@
 //! Invariant: each request either gets its response, in order, or [`BrokerLink::take_loss`] reports
 //! that all open requests are gone. The link sends nothing between a loss and that call.
 
-use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use mio::Token;
+use ringlog_client_core::{Backoff, ClientConnection, Readiness, Received, Retries};
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
-use ringlog_wire::{ErrorCode, client, header};
 
 use super::connection::{Connection, SocketReadiness};
-use super::control::{CLIENT_ID, ControlConnection, retry};
+use super::control::{ControlConnection, explain_failure, retry};
 use super::dialer::DialTarget;
 use crate::error::Error;
 use crate::measure::meter::{MILLISECOND, Nanos};
@@ -18,24 +19,24 @@ use crate::worker::WorkerContext;
 
 /// The pause before a failed request or connection is tried again.
 pub const RETRY_PAUSE: Nanos = 20 * MILLISECOND;
-/// The longest pause between attempts to connect. It can add this much to a measured outage.
-const CONNECT_PAUSE_MAX: Nanos = 100 * MILLISECOND;
+/// The pauses between attempts to connect. They are short, because they add to a measured outage.
+const BACKOFF: Backoff =
+    Backoff { first: Duration::from_nanos(RETRY_PAUSE), longest: Duration::from_millis(100) };
 /// No further request is encoded while this many bytes wait for the socket.
 const UNSENT_BYTES_MAX: usize = 128 << 10;
 
 enum LinkState {
     Closed { retry_at: Nanos },
     Dialing,
-    Open(Box<Connection>),
+    Open(Box<Connection>, Box<ClientConnection>),
 }
 
-/// A request that waits for its response.
+/// A request that has got its response.
 #[derive(Clone, Copy)]
 pub struct SentRequest {
-    pub api: &'static Api,
+    pub api_key: i16,
     pub version: i16,
     pub at: Nanos,
-    correlation_id: i32,
 }
 
 /// A connection with its open requests.
@@ -46,12 +47,10 @@ pub struct BrokerLink {
     apis: &'static [Api],
     versions: Vec<i16>,
     state: LinkState,
-    connect_pause: Nanos,
+    retries: Retries,
     was_lost: bool,
     output: Vec<u8>,
     written: usize,
-    sent: VecDeque<SentRequest>,
-    correlation_id: i32,
 }
 
 impl BrokerLink {
@@ -63,12 +62,10 @@ impl BrokerLink {
             apis,
             versions: Vec::new(),
             state: LinkState::Closed { retry_at: 0 },
-            connect_pause: RETRY_PAUSE,
+            retries: Retries::new(BACKOFF, token),
             was_lost: false,
             output: Vec::new(),
             written: 0,
-            sent: VecDeque::new(),
-            correlation_id: 0,
         }
     }
 
@@ -88,8 +85,9 @@ impl BrokerLink {
     ) -> Result<(), Error> {
         let versions = self.apis.iter().map(|api| control.negotiate(api));
         self.versions = versions.collect::<Result<_, _>>()?;
-        self.state = LinkState::Open(Box::new(control.attach(&cx.registry, self.token)?));
-        self.connect_pause = RETRY_PAUSE;
+        let (connection, protocol) = control.attach(&cx.registry, self.token)?;
+        self.state = LinkState::Open(Box::new(connection), Box::new(protocol));
+        self.retries.succeeded();
         Ok(())
     }
 
@@ -106,8 +104,8 @@ impl BrokerLink {
             Ok(()) => cx.counts.reconnections += 1,
             Err(error) if error.is_temporary() => {
                 cx.note_error("connection failed", &error);
-                self.state = LinkState::Closed { retry_at: cx.now + self.connect_pause };
-                self.connect_pause = (2 * self.connect_pause).min(CONNECT_PAUSE_MAX);
+                let pause = self.retries.failed().as_nanos() as Nanos;
+                self.state = LinkState::Closed { retry_at: cx.now + pause };
             }
             Err(error) => return Err(error),
         }
@@ -115,10 +113,18 @@ impl BrokerLink {
     }
 
     /// Whether the link takes a request now. If not, it begins to connect where that is necessary,
-    /// and the client is stepped again when it should ask again.
+    /// and the client is stepped again when it should ask again. [`BrokerLink::flush`] has to
+    /// follow in both cases, because the login may have to be renewed.
     pub fn can_send(&mut self, cx: &mut WorkerContext<'_>) -> bool {
         match self.state {
-            LinkState::Open(_) => return !self.was_lost && self.output.len() < UNSENT_BYTES_MAX,
+            LinkState::Open(..) if self.was_lost || self.output.len() >= UNSENT_BYTES_MAX => {}
+            LinkState::Open(_, ref mut protocol) => {
+                match protocol.poll(cx.instant, &mut self.output) {
+                    Readiness::Ready => return true,
+                    Readiness::Busy => {}
+                    Readiness::Throttled(until) => cx.wake_at(cx.nanos_at(until)),
+                }
+            }
             LinkState::Closed { retry_at } if cx.now < retry_at => cx.wake_at(retry_at),
             LinkState::Closed { .. } => {
                 cx.dialer.dial(self.token, &self.target);
@@ -131,21 +137,16 @@ impl BrokerLink {
 
     /// Queues a request, whose `body` gets the version. [`BrokerLink::can_send`] must have allowed
     /// it.
-    pub fn send(&mut self, now: Nanos, api: &'static Api, body: impl FnOnce(i16, &mut Vec<u8>)) {
+    pub fn send(&mut self, now: Instant, api: &'static Api, body: impl FnOnce(i16, &mut Vec<u8>)) {
         let listed = self.apis.iter().position(|it| it.key == api.key);
         let version = self.versions[listed.expect("the link was created with this API")];
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let correlation_id = self.correlation_id;
-        let out = &mut self.output;
-        client::encode_request_into(api, version, correlation_id, Some(CLIENT_ID), out, |out| {
-            body(version, out);
-        });
-        self.sent.push_back(SentRequest { api, version, at: now, correlation_id });
+        let LinkState::Open(_, protocol) = &mut self.state else { panic!("the link is not open") };
+        protocol.send(now, api, version, &mut self.output, |out| body(version, out));
     }
 
     /// Writes what the socket accepts. Returns whether that has completed the queued requests.
     pub fn flush(&mut self, cx: &mut WorkerContext<'_>) -> bool {
-        while let LinkState::Open(connection) = &mut self.state
+        while let LinkState::Open(connection, _) = &mut self.state
             && self.written < self.output.len()
             && connection.is_writable()
         {
@@ -164,12 +165,15 @@ impl BrokerLink {
 
     /// Forgets the open requests, because they have `acks=0` and get no responses.
     pub fn expect_no_responses(&mut self) {
-        self.sent.clear();
+        if let LinkState::Open(_, protocol) = &mut self.state {
+            protocol.expect_no_responses();
+        }
     }
 
     /// When the oldest open request was sent.
-    pub fn waits_since(&self) -> Option<Nanos> {
-        self.sent.front().map(|sent| sent.at)
+    pub fn waits_since(&self) -> Option<Instant> {
+        let LinkState::Open(_, protocol) = &self.state else { return None };
+        protocol.awaited().map(|sent| sent.at)
     }
 
     /// Handles an event of the socket, and calls `each` with the body of each response.
@@ -182,17 +186,21 @@ impl BrokerLink {
         ready: SocketReadiness,
         mut each: impl FnMut(&mut WorkerContext<'a>, SentRequest, &[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let LinkState::Open(connection) = &mut self.state else { return Ok(()) };
+        let LinkState::Open(connection, protocol) = &mut self.state else { return Ok(()) };
         connection.note(ready);
         if !ready.readable {
             return Ok(());
         }
         let received = connection.receive(|content| {
             cx.read_clock();
-            let unasked = || Error::protocol("a response that matches no request");
-            let sent = self.sent.pop_front().ok_or_else(unasked)?;
-            let (id, body) = header::parse_response(sent.api, sent.version, content)?;
-            if id == sent.correlation_id { each(cx, sent, body) } else { Err(unasked()) }
+            match protocol.receive(cx.instant, content, &mut self.output) {
+                Ok(Received::Response(sent, body)) => {
+                    let at = cx.nanos_at(sent.at);
+                    each(cx, SentRequest { api_key: sent.api.key, version: sent.version, at }, body)
+                }
+                Ok(Received::Handshake) => Ok(()),
+                Err(failure) => Err(explain_failure(failure, self.target.to_string())),
+            }
         });
         match received {
             Err(error @ Error::Io { .. }) => self.lose(cx, &error),
@@ -226,12 +234,11 @@ impl BrokerLink {
 
     /// Closes the connection if it is open. Its open requests are lost.
     pub fn close(&mut self, cx: &mut WorkerContext<'_>) {
-        if let LinkState::Open(_) = self.state {
+        if let LinkState::Open(..) = self.state {
             self.state = LinkState::Closed { retry_at: cx.now + RETRY_PAUSE };
             self.was_lost = true;
             self.written = 0;
             self.output.clear();
-            self.sent.clear();
             cx.wake_at(cx.now);
         }
     }

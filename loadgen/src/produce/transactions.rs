@@ -142,7 +142,7 @@ impl TransactionManager {
         let mut code = None;
         let mut next = None;
         self.link.receive(cx, ready, |_, sent, body| {
-            if sent.api.key == end::API.key {
+            if sent.api_key == end::API.key {
                 let response = end::EndTxnResponse::read(sent.version, body)?;
                 let identity =
                     ProducerIdentity { id: response.producer_id, epoch: response.producer_epoch };
@@ -190,7 +190,7 @@ fn send(
             producer_epoch,
             committed: true,
         };
-        return link.send(cx.now, &end::API, |version, out| request.write(version, out));
+        return link.send(cx.instant, &end::API, |version, out| request.write(version, out));
     };
     let topics = cx.cluster.by_topic(partitions, |it| *it).map(|(topic, own)| {
         let partitions = own.iter().map(|it| topic.index(*it)).collect();
@@ -203,5 +203,5 @@ fn send(
         v3_and_below_topics: topics.collect(),
         ..Default::default()
     };
-    link.send(cx.now, &add::API, |version, out| request.write(version, out));
+    link.send(cx.instant, &add::API, |version, out| request.write(version, out));
 }

@@ -51,7 +51,7 @@ pub struct VolumeOptions {
     #[arg(long, requires = "volume", default_value = "ext4")]
     file_system: FileSystem,
     /// The volume's size in bytes [default: 3/4 of the real disk's free space]
-    #[arg(long, requires = "volume", value_parser = parse_positive)]
+    #[arg(long, requires = "volume", value_parser = ringlog_wire::text::parse_size)]
     size: Option<u64>,
 }
 

@@ -1,7 +1,5 @@
 //! The facts about an X.509 certificate that names, metrics and warnings need.
 
-use std::fmt::Write;
-
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::{self, Decode, Encode, Tag, Tagged};
 use x509_cert::ext::pkix::name::GeneralName;
@@ -55,7 +53,7 @@ impl Certificate {
         let constraints = fields.get_extension::<BasicConstraints>()?;
         Ok(Certificate {
             subject: rfc_2253(fields.subject())?,
-            serial: hex(fields.serial_number().as_bytes()),
+            serial: hex::encode(fields.serial_number().as_bytes()),
             expires_seconds: fields.validity().not_after.to_unix_duration().as_secs() as i64,
             hosts: names.iter().flat_map(|(_, names)| &names.0).filter_map(host).collect(),
             is_authority: constraints.map_or(is_old_root, |(_, it)| it.ca),
@@ -111,7 +109,7 @@ fn attribute(attribute: &AttributeTypeAndValue) -> der::Result<String> {
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     Ok(match keyword.zip(text(attribute)) {
         Some((keyword, text)) => format!("{keyword}={}", escape(&text)),
-        None => format!("{}=#{}", keyword.unwrap_or(&oid), hex(&attribute.value.to_der()?)),
+        None => format!("{}=#{}", keyword.unwrap_or(&oid), hex::encode(attribute.value.to_der()?)),
     })
 }
 
@@ -148,11 +146,4 @@ fn escape(text: &str) -> String {
         }
     }
     escaped
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string takes any text");
-        text
-    })
 }

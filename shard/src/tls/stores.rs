@@ -132,7 +132,7 @@ impl StoreContents {
         if bytes.starts_with(&JCEKS_MAGIC) {
             return Err(StoreError::Jceks { path: path.into() });
         }
-        let text = String::from_utf8_lossy(&bytes);
+        let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
         let store = if bytes.starts_with(&jks::MAGIC) {
             StoreContents::of_jks(&bytes, passwords)
         } else if text.contains(PEM_BEGIN) {

@@ -31,6 +31,11 @@ pub use write::{PartitionResult, ResponseWriter};
 pub const API: Api =
     Api { key: 1, name: "Fetch", min: 4, max: 18, advertised_min: 4, flexible_from: 12 };
 
+/// The session epoch that follows `epoch`. Epochs wrap around to 1.
+pub fn next_session_epoch(epoch: i32) -> i32 {
+    if epoch == i32::MAX { 1 } else { epoch + 1 }
+}
+
 impl FetchRequest {
     /// An empty request of a replica, which names itself in the field that `version` has for it.
     pub fn of_replica(version: i16, replica_id: i32, replica_epoch: i64) -> FetchRequest {

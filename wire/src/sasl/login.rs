@@ -1,5 +1,4 @@
-//! The client's side of a SASL login, without I/O. Ringlog's commands, the load generator and the
-//! connections between nodes all use it.
+//! The client's side of a SASL login, without I/O.
 //!
 //! The login uses SaslHandshake and SaslAuthenticate in [`VERSION`], which Kafka has had since 2.2.
 
@@ -193,24 +192,6 @@ impl ClientLogin {
         let nonce = URL_SAFE_NO_PAD.encode(nonce);
         let login = ClientLogin { credentials, nonce, awaited: AwaitedResponse::Handshake };
         (login, call(&sasl_handshake::API, &request))
-    }
-
-    /// Runs a whole login on a blocking connection. `exchange` sends a request's body and returns
-    /// the response's body.
-    ///
-    /// # Errors
-    /// The error of `exchange`, or the one that `refused` makes from the reason of a refusal.
-    pub fn run<E>(
-        credentials: &Arc<SaslCredentials>,
-        nonce: Nonce,
-        mut exchange: impl FnMut(&'static Api, &[u8]) -> Result<Vec<u8>, E>,
-        refused: impl Fn(LoginError) -> E,
-    ) -> Result<(), E> {
-        let (mut login, mut step) = ClientLogin::begin(credentials, nonce);
-        while let ClientLoginStep::Call(api, body) = step {
-            step = login.advance(&exchange(api, &body)?).map_err(&refused)?;
-        }
-        Ok(())
     }
 
     /// Takes the body of the response to the last step.

@@ -194,7 +194,7 @@ impl Service for FoundingThread {
             let member = |it: DescribeClusterResponse| {
                 PeerStatus::Member(it.error_code.is_none().then_some(it.cluster_id))
             };
-            let outcome = match *response.api {
+            let outcome = match response.api {
                 found_quorum::API => link.decode(reactor, &response).map(PeerStatus::Empty),
                 _ => link.decode(reactor, &response).map(member),
             };

@@ -226,7 +226,7 @@ impl VoterLinks {
     ) -> Option<Result<(), FollowerError>> {
         let response = self.fetches.received(reactor, bytes)?;
         let now_ms = reactor.steady_ms();
-        if *response.api == fetch_snapshot::API {
+        if response.api == fetch_snapshot::API {
             return Some(
                 quorum.snapshot_fetched(now_ms, &self.fetches.decode(reactor, &response)?),
             );
@@ -253,7 +253,7 @@ impl VoterLinks {
 
     fn own_answered(&mut self, reactor: &mut ControllerReactor, bytes: &[u8]) -> Option<()> {
         let response =
-            self.own.received(reactor, bytes).filter(|it| *it.api == add_raft_voter::API)?;
+            self.own.received(reactor, bytes).filter(|it| it.api == add_raft_voter::API)?;
         let response: StatusResponse = self.own.decode(reactor, &response)?;
         if response.error_code == ErrorCode::DuplicateVoter {
             self.note_refusal(format!(

@@ -216,12 +216,12 @@ impl ForwardingManager {
                 None => self.link.decode(reactor, &frame),
                 Some(OwnRequest::CreateTopics(_)) => {
                     let response = self.link.decode::<_, CreateTopicsResponse>(reactor, &frame);
-                    response.map(|body| as_if_wrapped(frame.api, CREATE_TOPICS_VERSION, 0, body))
+                    response.map(|body| as_if_wrapped(&frame.api, CREATE_TOPICS_VERSION, 0, body))
                 }
                 Some(OwnRequest::AlterMirror { correlation_id, .. }) => {
                     let response = self.link.decode::<_, AlterMirrorResponse>(reactor, &frame);
                     response
-                        .map(|body| as_if_wrapped(frame.api, frame.version, *correlation_id, body))
+                        .map(|body| as_if_wrapped(&frame.api, frame.version, *correlation_id, body))
                 }
             };
         let Some(EnvelopeResponse { response_data, error_code, metadata_offset }) = response else {

@@ -290,7 +290,7 @@ impl MembershipThread {
         bytes: &[u8],
     ) -> Result<(), MembershipError> {
         let Some(response) = self.heartbeats.received(reactor, bytes) else { return Ok(()) };
-        if *response.api == broker_heartbeat::API {
+        if response.api == broker_heartbeat::API {
             let refusals = &mut self.requests.refusals;
             if let Some(response) = refusals.decode(&mut self.heartbeats, reactor, &response) {
                 self.membership.heartbeat_answered(response);

@@ -151,7 +151,7 @@ impl ControllerChannel {
         placement: &ShardPlacement,
         response: &ResponseFrame,
     ) -> Option<()> {
-        match *response.api {
+        match response.api {
             alter_partition::API => {
                 let response = self.refusals.decode(&mut self.link, reactor, response)?;
                 let refused = self.isr_changes.answered(&response);

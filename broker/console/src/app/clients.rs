@@ -89,9 +89,8 @@ impl AdminClientPool {
         let bootstrap = self.bootstrap.clone().with_tls(tls);
         let admin = Admin::connect(&bootstrap.with_credentials(user.credentials.clone()));
         let admin = admin.map_err(|error| match error.kind {
-            // What follows a semicolon is advice for the users of commands.
             ErrorKind::CannotConnect => {
-                let why = error.message.split(';').next().unwrap_or_default();
+                let why = error.reason;
                 Error::new(error.kind, format!("The broker does not serve its clients: {why}."))
             }
             _ => error,

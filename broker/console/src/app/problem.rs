@@ -64,7 +64,8 @@ impl ConsoleError {
 }
 
 impl From<Error> for ConsoleError {
-    fn from(Error { kind, message, .. }: Error) -> ConsoleError {
+    fn from(error: Error) -> ConsoleError {
+        let (kind, message) = (error.kind, error.to_string());
         let status = match kind {
             ErrorKind::LoginFailed => StatusCode::UNAUTHORIZED,
             ErrorKind::NotAuthorized => StatusCode::FORBIDDEN,

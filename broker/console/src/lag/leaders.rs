@@ -56,7 +56,7 @@ impl LeaderConnections {
         let endpoint = serving.endpoint(&self.listener)?;
         let address = Address { host: endpoint.host.clone(), port: endpoint.port };
         let outcome = self.call(broker, &address, &request(image, partitions));
-        let response = outcome.map_err(|error| self.warn(broker, &error.message)).ok()?;
+        let response = outcome.map_err(|error| self.warn(broker, &error.to_string())).ok()?;
         let mut ends = Vec::with_capacity(partitions.len());
         for topic in response.topics {
             let Some(id) = image.topic_named(&topic.name).map(|it| it.id) else { continue };

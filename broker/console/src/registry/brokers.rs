@@ -327,8 +327,7 @@ pub(super) fn unusable(why: impl Display) -> Error {
 }
 
 fn explain(error: ringlog_client::Error) -> Error {
-    // What follows a semicolon is advice for the users of commands.
-    let why = error.message.split(';').next().unwrap_or_default();
+    let why = &error.reason;
     if error.is_transient() { unavailable(why) } else { unusable(why) }
 }
 

@@ -15,8 +15,8 @@ use ringlog_metadata::config_value::{list_items, retired, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{
-    InvalidSetting, MetadataError, MetadataImage, TopicImage, broker_config, features, mistaken_names,
-    group_config, names, tiering, topic_config,
+    InvalidSetting, MetadataError, MetadataImage, TopicImage, broker_config, features,
+    group_config, mistaken_names, names, tiering, topic_config,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord};

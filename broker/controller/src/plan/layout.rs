@@ -5,12 +5,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 
 use ringlog_metadata::cluster::balance::{
     BalancingTask, DiskCapacity, FREE_SHARE_MIN, FREE_SHARE_WANTED,
 };
 
+use super::measures::{BalancingGoal, Cost, Weight, WeightKind};
 use super::{BYTES_MIN, BrokerModel, PartitionModel, TopicModel};
 
 /// Load moves between two brokers only if they differ by more than this part of a fair share.
@@ -27,35 +27,6 @@ const AMPLE_BYTES: f64 = (2u64 << 30) as f64;
 const GAIN_MIN: f64 = 1e-13;
 /// Judging a change takes about as long as this many comparisons of two brokers.
 pub const JUDGING_WORK: u64 = 20;
-
-/// The goals, from the highest to the lowest. Each is a sum that a plan lowers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum BalancingGoal {
-    /// The pairs of a partition's replicas that share a rack.
-    Racks,
-    /// The bytes of room that brokers lack.
-    FreeSpace,
-    /// The pairs of a topic's replicas that share a broker.
-    Replicas,
-    /// The pairs of a topic's preferred leaders that share a broker.
-    Leaders,
-    /// The squares of the brokers' loads: first of what they store, and then of what they lead.
-    Load,
-}
-
-/// What a change adds to the sum of each [`BalancingGoal`]. Arrays compare in the order of the
-/// goals.
-type Cost = [f64; 5];
-
-/// A number of replicas with their bytes and their traffic, and a number of leaders with their
-/// traffic. All are whole numbers, so that sums do not depend on their order.
-type Weight = [f64; 5];
-const REPLICAS: usize = 0;
-const BYTES: usize = 1;
-const TRAFFIC: usize = 2;
-const LEADERS: usize = 3;
-const STORED: Range<usize> = 0..3;
-const LED: Range<usize> = 3..5;
 
 /// Two brokers change places in one partition, or in two. If a partition has only one of them, that
 /// replica moves. If it has both, only their order changes.
@@ -100,11 +71,11 @@ struct PlannedBroker {
 impl PlannedBroker {
     /// The room that it would lack with these further bytes.
     fn shortage(&self, bytes: f64) -> f64 {
-        (self.carried[BYTES] + bytes - self.bytes_wanted).max(0.0)
+        (self.carried.bytes + bytes - self.bytes_wanted).max(0.0)
     }
 
     /// Whether it carries so much more of a kind of weight than `other` that a change is justified.
-    fn exceeds(&self, other: &PlannedBroker, kind: usize) -> bool {
+    fn exceeds(&self, other: &PlannedBroker, kind: WeightKind) -> bool {
         self.carried[kind] * self.scale[kind] - other.carried[kind] * other.scale[kind] > TOLERANCE
     }
 }
@@ -128,9 +99,11 @@ impl PlannedAssignment {
 
     /// The weight of the replica at this position.
     fn weight(&self, position: Option<usize>) -> Weight {
+        let stored =
+            Weight { replicas: 1.0, bytes: self.bytes, traffic: self.traffic, ..Weight::default() };
         match position {
-            Some(0) => [1.0, self.bytes, self.traffic, 1.0, self.traffic],
-            Some(_) => [1.0, self.bytes, self.traffic, 0.0, 0.0],
+            Some(0) => Weight { leaders: 1.0, led_traffic: self.traffic, ..stored },
+            Some(_) => stored,
             None => Weight::default(),
         }
     }
@@ -141,10 +114,8 @@ impl PlannedAssignment {
             let node = &mut nodes[*node];
             let weight = self.weight(Some(position));
             node.replicas += sign;
-            node.leaders += sign * weight[LEADERS];
-            for (sum, it) in node.carried.iter_mut().zip(weight) {
-                *sum += sign * it;
-            }
+            node.leaders += sign * weight.leaders;
+            node.carried.add(sign, weight);
         }
         for node in self.current.iter().filter(|it| !self.target.contains(it)) {
             nodes[*node].leaving_bytes += sign * self.bytes;
@@ -152,7 +123,7 @@ impl PlannedAssignment {
     }
 
     fn may_go_to(&self, node: &PlannedBroker) -> bool {
-        let fits = node.carried[BYTES] + self.bytes <= node.bytes_max;
+        let fits = node.carried.bytes + self.bytes <= node.bytes_max;
         node.is_open && fits && (node.has_bucket || !self.is_tiered)
     }
 
@@ -265,27 +236,27 @@ impl ReplicaLayout {
         let inverse = |counts: bool, total: f64| if counts { 1.0 / total } else { 0.0 };
         let bytes = sum(|it| it.bytes);
         let traffic = sum(|it| it.traffic);
-        self.scale = [
-            1.0 / sum(|it| it.factor as f64),
-            inverse(bytes >= BYTES_MIN as f64, sum(|it| it.bytes * it.factor as f64)),
-            inverse(traffic >= TRAFFIC_MIN, sum(|it| it.traffic * it.factor as f64)),
-            1.0 / sum(|_| 1.0),
-            inverse(traffic >= TRAFFIC_MIN, traffic),
-        ];
+        self.scale = Weight {
+            replicas: 1.0 / sum(|it| it.factor as f64),
+            bytes: inverse(bytes >= BYTES_MIN as f64, sum(|it| it.bytes * it.factor as f64)),
+            traffic: inverse(traffic >= TRAFFIC_MIN, sum(|it| it.traffic * it.factor as f64)),
+            leaders: 1.0 / sum(|_| 1.0),
+            led_traffic: inverse(traffic >= TRAFFIC_MIN, traffic),
+        };
         let size = |broker: &BrokerModel| broker.disks.map(|it| it.total_bytes as f64);
         let open = || brokers.iter().zip(&self.nodes).filter(|(_, node)| node.is_open);
         let all_disks: Option<f64> = open().map(|(broker, _)| size(broker)).sum();
         let open = open().count() as f64;
         for (at, node) in self.nodes.iter_mut().enumerate() {
             let disks = brokers.get(at).and_then(|it| it.disks).filter(|_| node.is_open);
-            node.scale = self.scale.map(|it| it * open);
+            node.scale.add(open, self.scale);
             if let Some((own, all)) = disks.zip(all_disks) {
-                node.scale[BYTES] = self.scale[BYTES] * all / own.total_bytes as f64;
+                node.scale.bytes = self.scale.bytes * all / own.total_bytes as f64;
             }
             let limit = |free_share: f64| match disks {
                 Some(DiskCapacity { total_bytes, free_bytes }) => {
                     let kept = (free_share * total_bytes as f64).min(bytes + AMPLE_BYTES);
-                    node.carried[BYTES] + free_bytes as f64 - kept.round()
+                    node.carried.bytes + free_bytes as f64 - kept.round()
                 }
                 None => f64::INFINITY,
             };
@@ -338,14 +309,15 @@ impl ReplicaLayout {
             let it = self.partition(at);
             let position = vacated.unwrap_or(it.target.len());
             let weight = it.weight(Some(position));
-            let cost = |node: &PlannedBroker| {
-                [
-                    it.count_in_rack(&self.nodes, node.rack),
-                    node.shortage(it.bytes) - node.shortage(0.0),
-                    node.replicas,
-                    node.leaders * weight[LEADERS],
-                    STORED.map(|kind| self.load_cost(node, kind, weight[kind])).sum(),
-                ]
+            let cost = |node: &PlannedBroker| Cost {
+                racks: it.count_in_rack(&self.nodes, node.rack),
+                free_space: node.shortage(it.bytes) - node.shortage(0.0),
+                replicas: node.replicas,
+                leaders: node.leaders * weight.leaders,
+                load: WeightKind::STORED
+                    .iter()
+                    .map(|&kind| self.load_cost(node, kind, weight[kind]))
+                    .sum(),
             };
             let takers = self.nodes.iter().enumerate();
             let takers = takers.filter(|(to, node)| !it.target.contains(to) && it.may_go_to(node));
@@ -403,7 +375,7 @@ impl ReplicaLayout {
                 } else {
                     goal == BalancingGoal::Load
                         && surplus == 1.0
-                        && STORED.into_iter().any(|kind| giver.exceeds(taker, kind))
+                        && WeightKind::STORED.iter().any(|&kind| giver.exceeds(taker, kind))
                 };
                 if may_gain && !it.target.contains(&to) {
                     add(from, to);
@@ -421,8 +393,10 @@ impl ReplicaLayout {
         let is_busier = one.traffic > TRADE_RATIO_MIN * other.traffic;
         let may_gain = move |it: &ReplicaSwap| {
             let exceeds = |kind| self.nodes[it.from].exceeds(&self.nodes[it.to], kind);
-            is_larger && exceeds(BYTES)
-                || is_busier && (exceeds(TRAFFIC) || LED.into_iter().any(exceeds))
+            is_larger && exceeds(WeightKind::Bytes)
+                || is_busier
+                    && (exceeds(WeightKind::Traffic)
+                        || WeightKind::LED.iter().copied().any(exceeds))
         };
         let may_trade = (is_larger || is_busier) && !one.is_fixed && !other.is_fixed;
         let pairs = one.target.iter().zip(&other.target).take_while(move |_| may_trade);
@@ -465,9 +439,10 @@ impl ReplicaLayout {
         for it in exchange.partitions().map(|at| self.partition(at)) {
             let given = it.weight(it.position(exchange.from));
             let taken = it.weight(it.position(exchange.to));
-            flow = std::array::from_fn(|kind| flow[kind] + given[kind] - taken[kind]);
-            if given[REPLICAS] != taken[REPLICAS] {
-                let [giver, taker] = if given[REPLICAS] > 0.0 { [from, to] } else { [to, from] };
+            flow.add(1.0, given);
+            flow.add(-1.0, taken);
+            if given.replicas != taken.replicas {
+                let [giver, taker] = if given.replicas > 0.0 { [from, to] } else { [to, from] };
                 let cost = it.rack_cost(&self.nodes, giver.rack, taker.rack);
                 // No partition pays for the racks of another, and no broker for another's room.
                 let is_harmless = cost == 0.0 && giver.is_open && taker.shortage(it.bytes) == 0.0;
@@ -482,28 +457,28 @@ impl ReplicaLayout {
         }
         let mut load = 0.0;
         let mut is_uneven = false;
-        for kind in if copies { STORED } else { LED } {
+        for &kind in if copies { WeightKind::STORED } else { WeightKind::LED } {
             load += self.load_cost(from, kind, -flow[kind]) + self.load_cost(to, kind, flow[kind]);
             is_uneven |= flow[kind] > 0.0 && from.exceeds(to, kind);
         }
         let shortage = |bytes: f64| from.shortage(-bytes) + to.shortage(bytes);
-        let cost = [
+        let cost = Cost {
             racks,
-            shortage(flow[BYTES]) - shortage(0.0),
-            pairs_cost(from.replicas, to.replicas, flow[REPLICAS]),
-            pairs_cost(from.leaders, to.leaders, flow[LEADERS]),
+            free_space: shortage(flow.bytes) - shortage(0.0),
+            replicas: pairs_cost(from.replicas, to.replicas, flow.replicas),
+            leaders: pairs_cost(from.leaders, to.leaders, flow.leaders),
             load,
-        ];
-        let deciding = cost.iter().position(|it| *it != 0.0)?;
+        };
+        let (deciding, amount) = cost.deciding()?;
         // Leaders can be spread without copying, so they alone justify no copy.
         let lowest_reason = if copies { BalancingGoal::Replicas } else { BalancingGoal::Leaders };
-        let is_justified = deciding <= lowest_reason.min(goal) as usize
+        let is_justified = deciding <= lowest_reason.min(goal)
             || goal == BalancingGoal::Load && is_uneven && load < -GAIN_MIN;
-        (cost[deciding] < 0.0 && is_justified).then_some(cost)
+        (amount < 0.0 && is_justified).then_some(cost)
     }
 
     /// What it costs [`BalancingGoal::Load`] if a broker gets this amount of a kind of weight.
-    fn load_cost(&self, node: &PlannedBroker, kind: usize, amount: f64) -> f64 {
+    fn load_cost(&self, node: &PlannedBroker, kind: WeightKind, amount: f64) -> f64 {
         amount * (2.0 * node.carried[kind] + amount) * node.scale[kind] * self.scale[kind]
     }
 
@@ -511,7 +486,7 @@ impl ReplicaLayout {
     fn fits_in_round(&self, exchange: ReplicaSwap) -> bool {
         let fits = |it: &PlannedAssignment, at: usize| {
             let node = &self.nodes[at];
-            node.carried[BYTES] + node.leaving_bytes + it.bytes <= node.bytes_max
+            node.carried.bytes + node.leaving_bytes + it.bytes <= node.bytes_max
                 || it.target.contains(&at)
                 || it.current.contains(&at)
         };

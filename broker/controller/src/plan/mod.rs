@@ -12,6 +12,7 @@
 //! - The moves of a [`ReassignmentRound`] fit on the disks in whichever order they end.
 
 mod layout;
+mod measures;
 #[cfg(test)]
 mod tests;
 
@@ -20,7 +21,8 @@ use std::fmt;
 
 use ringlog_metadata::cluster::balance::{BalancingTask, DiskCapacity};
 
-use self::layout::{BalancingGoal, ReplicaLayout, ReplicaSwap};
+use self::layout::{ReplicaLayout, ReplicaSwap};
+use self::measures::BalancingGoal;
 
 /// The bytes are no part of the load while all partitions together have fewer than this.
 pub const BYTES_MIN: i64 = 100_000_000;

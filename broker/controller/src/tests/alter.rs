@@ -396,7 +396,7 @@ fn a_retired_value_cannot_be_set_and_a_stored_one_prevents_no_other_change() {
         let mut controller = with_topics();
         let request = ask(vec![resource(kind, name, &["ringlog.durability=memory"])]);
         let (results, _) = alter(&mut controller, &request);
-        assert!(format!("{results:?}").contains("`memory` is retired"), "{results:?}");
+        assert!(format!("{results:?}").contains("written, synced"), "{results:?}");
         let record = ConfigRecord {
             resource_type: kind,
             resource_name: name.into(),

@@ -25,7 +25,7 @@ The voters are the first pods of one of them. A node's id is its set's `idPrefix
 Kubernetes cannot change a selector or the name of a claim, so these must stay as older charts have made them.
 */}}
 {{- define "ringlog.layout" -}}
-{{- $controllers := required "The values of an older chart lack `controllers`. Use --reset-then-reuse-values in place of --reuse-values." .Values.controllers }}
+{{- $controllers := .Values.controllers }}
 {{- $voters := $controllers.replicas }}
 {{- if kindIs "invalid" $voters }}
 {{- $voters = ternary 3 (min 3 .Values.replicas) $controllers.separate }}

@@ -19,8 +19,6 @@ metadata:
   labels: {{- include "ringlog.labels" . | nindent 4 }}
 data:
   ringlog.toml: |
-    # RINGLOG_DATA_DIR overrides this. A pod of chart 0.2.0 needs it if it restarts during the upgrade.
-    data-dir = "/var/lib/ringlog/data"
     voters = {{ join "," $voters | quote }}
     controller-listen = ":9093"
 

@@ -95,6 +95,15 @@ impl InputFacts {
         (self.limit / OVERSIZED_DIVISOR / self.size().max(1)).min(PARALLEL_REQUESTS)
     }
 
+    /// The memory that has to be free for the request to go on. It is a margin for several requests
+    /// of its size, so large requests stop while small ones still fit. What is missing counts
+    /// twice, so the margin halves as the request arrives. Begun requests therefore end before new
+    /// ones start, and the memory never fills with halves. At most it is half of the limit, so each
+    /// request can begin in an empty memory.
+    fn margin(&self) -> usize {
+        self.parallel_requests() * (self.size() + self.missing)
+    }
+
     fn has_room(&self) -> bool {
         let reserve = match self.pace {
             Pace::Fast => 0,
@@ -102,7 +111,7 @@ impl InputFacts {
         };
         // As in `FairShare`, a client has to leave as much free as it holds.
         let spare = self.free.saturating_sub(self.held_by_client + reserve);
-        let mut needed = self.parallel_requests() * (self.size() + self.missing);
+        let mut needed = self.margin();
         // The only request of a client needs less, so that clients with many stop first.
         if self.held_by_client <= self.arrived {
             needed = needed.div_ceil(2);

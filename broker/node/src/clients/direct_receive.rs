@@ -18,13 +18,14 @@ use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, CHUNK_SIZES, ReceiveChunk};
+use ringlog_store::MEMORY_RESERVE;
 use ringlog_wire::api::produce::{self, Opening};
 use ringlog_wire::frame::{self, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
 
 use crate::clients::ClientConnections;
 use crate::components::Components;
-use crate::context::{Context, MEMORY_RESERVE};
+use crate::context::Context;
 use crate::requests::produce::PooledProduceData;
 
 /// A request with fewer missing bytes is received normally.
@@ -131,7 +132,7 @@ impl ClientConnections {
         plan: &DirectReceivePlan<'_>,
     ) -> Option<ReceiveChunk> {
         let start = match plan.log_key {
-            Some(log_key) => cx.logs.get(log_key)?.partition.log.last_block_bytes(),
+            Some(log_key) => cx.logs.get(log_key)?.partition().log.last_block_bytes(),
             None => 0,
         };
         let end = start + plan.part_bytes + plan.after_bytes;
@@ -141,7 +142,7 @@ impl ClientConnections {
             && plan.head.len().max(plan.after_bytes) <= AROUND_BYTES_MAX;
         let budget = cx.reactor.pool().budget_bytes();
         let has_capacity = (self.input.receive_chunks + 1) * CHUNK_BYTES_MAX <= budget / 16
-            && cx.reclaim_memory(2 * MEMORY_RESERVE);
+            && cx.store().reclaim_memory(2 * MEMORY_RESERVE);
         if !fits || !has_capacity {
             return None;
         }

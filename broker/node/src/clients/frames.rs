@@ -13,6 +13,7 @@
 use ringlog_api::fetch::FetchQuotaGrant;
 use ringlog_api::table::{ApiSpec, ListenerKind};
 use ringlog_api::{EncodedResponse, Request, table};
+use ringlog_budgets::turn::TurnTask;
 use ringlog_metrics::DisconnectReason;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
@@ -27,7 +28,6 @@ use crate::clients::{ClientConnections, output, pacing, waiting};
 use crate::components::Components;
 use crate::context::Context;
 use crate::context::outbox::{ConnectionAction, OUTPUT_PER_CONNECTION_MAX};
-use crate::context::turn_budget::TurnTask;
 use crate::replication::links::windows_bytes_max;
 use crate::requests::produce::PooledProduceData;
 

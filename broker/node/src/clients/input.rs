@@ -1,5 +1,6 @@
 //! Applies the [budget for unfinished requests](ringlog_net::input) to a shard's connections.
 
+use ringlog_budgets::account::MemoryCategory;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_net::input::{INPUT_SMALL, InputLimit, NextInput};
 use ringlog_net::session::{ClientSession, StallReason};
@@ -8,7 +9,6 @@ use ringlog_shard::ConnId;
 use crate::clients::ClientConnections;
 use crate::components::Components;
 use crate::context::Context;
-use crate::memory::account::MemoryCategory;
 
 /// How much input the shard's connections may hold.
 fn limit(cx: &Context<'_>) -> InputLimit {

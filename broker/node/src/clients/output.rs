@@ -16,17 +16,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use ringlog_api::table::ApiSpec;
+use ringlog_budgets::account::MemoryCategory;
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits::{ClientIdentity, WaitQueue, WaitingRequests};
 use ringlog_net::session::ClientSession;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
+use ringlog_store::{MEMORY_RESERVE, ReadDemand};
 
 use crate::clients::ClientConnections;
 use crate::components::Components;
-use crate::context::{Context, MEMORY_RESERVE};
-use crate::memory::account::MemoryCategory;
+use crate::context::Context;
 
 /// A connection that holds at most this many bytes is never closed for the budget.
 pub const OUTPUT_SMALL: usize = 64 << 10;
@@ -178,13 +179,12 @@ impl ClientConnections {
     /// at all, if others wait for their memory. Records can pin the memory of any shard.
     pub(super) fn review_output(&mut self, cx: &mut Context<'_>) {
         self.count_output(cx);
-        let has_delayed_reads = std::mem::take(&mut cx.disk.has_delayed_reads);
-        let has_begun_reads = std::mem::take(&mut cx.disk.has_begun_reads);
+        let reads = cx.logs.take_read_demand();
         // If unwritten records fill the pool, the readers are not to blame.
-        let is_pinned = !cx.reclaim_memory(MEMORY_RESERVE + (1 << 20))
-            && (cx.logs.held_bytes as usize) < cx.reactor.pool().budget_bytes() / 2;
-        let is_short = is_pinned || has_delayed_reads;
-        let is_starved = is_pinned || (has_delayed_reads && !has_begun_reads);
+        let is_pinned = !cx.store().reclaim_memory(MEMORY_RESERVE + (1 << 20))
+            && (cx.logs.held_bytes() as usize) < cx.reactor.pool().budget_bytes() / 2;
+        let is_short = is_pinned || reads != ReadDemand::Met;
+        let is_starved = is_pinned || reads == ReadDemand::Starved;
         let pressure = &cx.shared.pressure;
         set_counted(&mut self.output.is_short, is_short, &pressure.short_shards);
         set_counted(&mut self.output.is_starved, is_starved, &pressure.starved_shards);

@@ -1,4 +1,4 @@
-//! Charges requests to the [turn's budget](crate::context::turn_budget).
+//! Charges requests to the [turn's budget](ringlog_budgets::turn).
 //!
 //! [`ringlog_api::cost`] bounds one request, and the budget bounds many of them together. Produce,
 //! peer links and fetches of an ordinary size are not paced.
@@ -12,12 +12,11 @@ use std::collections::BTreeMap;
 use ringlog_api::cost::SMALL_BYTES;
 use ringlog_api::table::ApiSpec;
 use ringlog_api::{BadRequest, Request};
+use ringlog_budgets::turn::{TurnBudget, TurnTask};
 use ringlog_metrics::waits::ClientIdentity;
 use ringlog_net::session::ClientSession;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
-
-use crate::context::turn_budget::{TurnBudget, TurnTask};
 
 /// The cost of a heavy request. It stands for 16,000 elements.
 const HEAVY_COST: usize = TurnTask::Requests.units_per_turn();

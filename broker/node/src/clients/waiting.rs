@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_api::table::ApiSpec;
+use ringlog_budgets::account::MemoryCategory;
+use ringlog_budgets::turn::TurnTask;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits::{WaitQueue, WaitingRequests};
 use ringlog_net::session::{ClientSession, StallReason};
@@ -16,8 +18,6 @@ use ringlog_wire::api::{add_partitions_to_txn, join_group, metadata, write_txn_m
 
 use crate::components::Components;
 use crate::context::Context;
-use crate::context::turn_budget::TurnTask;
-use crate::memory::account::MemoryCategory;
 use crate::requests::long_requests;
 use crate::requests::produce::congested_topic;
 

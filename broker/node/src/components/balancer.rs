@@ -30,7 +30,7 @@ use ringlog_wire::api::describe_log_dirs::{NamedWork, ShardLoad};
 
 use super::Components;
 use super::handover::MoveOrigin;
-use crate::context::Context;
+use crate::context::{Context, LogStore};
 use crate::message::JobCompletion;
 
 /// The length of one measurement, in milliseconds. Each ends at a multiple of this on the steady
@@ -66,11 +66,11 @@ impl Measurement {
     }
 
     /// The work of the coordinators' logs, in nanoseconds.
-    fn coordinators(&self, cx: &Context<'_>) -> u64 {
+    fn coordinators(&self, logs: &LogStore) -> u64 {
         let mut sum = 0;
         for &(log_key, work) in &self.logs {
-            if let Some(replica) = cx.logs.get(log_key)
-                && names::is_internal(&replica.partition.topic.name)
+            if let Some(replica) = logs.get(log_key)
+                && names::is_internal(&replica.partition().topic.name)
             {
                 sum += work;
             }
@@ -156,7 +156,7 @@ impl ShardBalancer {
         let mut partitions = Vec::new();
         for &(log_key, work) in measurement.logs.iter().take(NAMED_MAX) {
             let Some(replica) = cx.logs.get(log_key) else { continue };
-            let name = partition_dir(&replica.partition.topic.name, replica.partition.index);
+            let name = partition_dir(&replica.partition().topic.name, replica.partition().index);
             partitions.push(NamedWork { name, work: measurement.rate(work) as i64 });
         }
         let (client, work) = &measurement.connections.busiest;
@@ -214,7 +214,7 @@ impl Components {
         cx.counters.balance.work_micros += measurement.total() / 1000;
         self.balancer.publish(cx, &measurement);
         self.balancer.coordinators_load = CoordinatorsLoad {
-            work: measurement.rate(measurement.coordinators(cx)) as i64,
+            work: measurement.rate(measurement.coordinators(cx.logs)) as i64,
             busiest_group: self.coordinators.busiest_group.take(),
         };
         let work = self.work_for_planner(cx, &measurement);
@@ -227,9 +227,9 @@ impl Components {
         let mut fixed = measurement.rate(measurement.total());
         for &(log_key, work) in measurement.logs.iter().take(CANDIDATES_MAX) {
             if let Some(replica) = cx.logs.get(log_key)
-                && self.check_movable(cx, replica.topic_partition).is_ok()
+                && self.check_movable(cx, replica.topic_partition()).is_ok()
             {
-                partitions.push((replica.topic_partition, measurement.rate(work)));
+                partitions.push((replica.topic_partition(), measurement.rate(work)));
                 fixed -= measurement.rate(work);
             }
         }
@@ -245,7 +245,7 @@ impl Components {
             return;
         }
         self.balancer.save_placement(cx);
-        if !self.handover.is_active(cx)
+        if !self.handover.is_active(cx.metadata)
             && let Some(measured) = self.take_measurements(cx)
             // A CPU limit stops all shards together, so their clocks say nothing about any one of
             // them, and no move can give them more time.

@@ -31,11 +31,11 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
+use ringlog_store::{LogMoveStep, LogState};
 
 use super::Components;
 use crate::context::Context;
-use crate::context::log_state::{LogMoveStep, LogState};
-use crate::context::logs::OpenLogs;
+use crate::context::LogStore;
 use crate::logs::lifecycle::LogManager;
 use crate::message::BusMessage;
 use crate::message::handover::{HandedLog, HandoverMessage, ShardMove};
@@ -109,8 +109,8 @@ impl ShardHandover {
     }
 
     /// Whether a partition is moving, or is still to move.
-    pub fn is_active(&self, cx: &Context<'_>) -> bool {
-        cx.metadata.moving.is_some() || !self.wanted.is_empty()
+    pub fn is_active(&self, metadata: &MetadataCache) -> bool {
+        metadata.moving.is_some() || !self.wanted.is_empty()
     }
 
     /// When [`Components::continue_handover`] has something to do, even if nothing happens.
@@ -122,7 +122,7 @@ impl ShardHandover {
     }
 
     /// Asserts that no log and no request is held for a handover that nobody will end.
-    pub fn check_invariants(&self, metadata: &MetadataCache, logs: &OpenLogs) {
+    pub fn check_invariants(&self, metadata: &MetadataCache, logs: &LogStore) {
         assert!(self.wanted.is_empty() || metadata.shard == ShardId::FIRST, "only shard 0 plans");
         let Some((attempt, _)) = self.last else {
             return assert!(metadata.moving.is_none(), "requests are held only for a handover");
@@ -135,7 +135,7 @@ impl ShardHandover {
         if let Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
             metadata.location(attempt.partition)
             && let Some(replica) = logs.get(log_key)
-            && replica.state == LogState::Moving(LogMoveStep::ChangingShard)
+            && replica.state() == LogState::Moving(LogMoveStep::ChangingShard)
         {
             assert_eq!(self.leaving, Some(log_key), "a log whose move was given up serves again");
         }
@@ -154,31 +154,12 @@ fn post(cx: &mut Context<'_>, to: ShardId, message: HandoverMessage) {
     cx.post(to, BusMessage::ShardMove(message));
 }
 
-fn name_of(cx: &Context<'_>, partition: TopicPartition) -> Option<String> {
-    let topic = cx.metadata.topics.with_id(partition.topic)?;
+fn name_of(metadata: &MetadataCache, partition: TopicPartition) -> Option<String> {
+    let topic = metadata.topics.with_id(partition.topic)?;
     Some(partition_dir(&topic.name.name, partition.index))
 }
 
 impl Components {
-    /// Checks that a partition can leave this shard, and returns the key of its log.
-    ///
-    /// # Errors
-    /// Why the partition has to stay.
-    pub fn check_movable(
-        &self,
-        cx: &Context<'_>,
-        partition: TopicPartition,
-    ) -> Result<LogKey, &'static str> {
-        match self.lifecycle.check_movable(cx, partition)? {
-            // The locks of its records would be lost, and the records would be delivered again.
-            log_key if self.shares.partitions.reads(log_key) => Err("a share group reads it"),
-            log_key if self.replication.repairs.concerns(log_key) => Err("it is being repaired"),
-            // Only this shard knows of the damage, and `/health` must go on reporting it.
-            _ if cx.downloads.has_damage(partition) => Err("an object in its bucket is damaged"),
-            log_key => Ok(log_key),
-        }
-    }
-
     /// Once a turn: shard 0 begins the next handover, and an old owner releases its log if it can.
     pub fn continue_handover(&mut self, cx: &mut Context<'_>) {
         if cx.metadata.moving.is_none()
@@ -237,11 +218,11 @@ impl Components {
                 post(cx, self.handover.current().0.to, HandoverMessage::TakeOver(log));
             }
             HandoverMessage::TakeOver(log) => {
-                let HandedLog { replica, fences, mut refusals } = *log;
-                refusals.transfer(replica.topic_partition, &mut self.produces.order);
-                let log_key = LogManager::take_over(cx, replica, fences);
-                self.flushes.adopt(cx, log_key);
-                self.tier.replicas.adopt(cx, log_key);
+                let HandedLog { log, mut refusals } = *log;
+                refusals.transfer(log.topic_partition(), &mut self.produces.order);
+                let log_key = LogManager::take_over(cx, log);
+                self.flushes.adopt(cx.logs, log_key);
+                self.tier.replicas.adopt(cx.logs, log_key);
                 cx.counters.balance.moves += 1;
                 post(cx, ShardId::FIRST, HandoverMessage::Ended);
             }
@@ -303,7 +284,7 @@ impl Components {
         let ShardMove { partition, from, .. } = self.handover.current().0;
         self.handover.leaving = None;
         cx.counters.balance.moves_failed += 1;
-        let partition = name_of(cx, partition);
+        let partition = name_of(cx.metadata, partition);
         tracing::info!(partition, shard = %from, why, "a partition stays on its shard");
         post(cx, ShardId::FIRST, HandoverMessage::Ended);
     }
@@ -312,7 +293,7 @@ impl Components {
         let (ShardMove { partition, from, to, .. }, paused_at) = self.handover.current();
         if owner == to {
             self.handover.moved_ms = Some(cx.reactor.steady_ms());
-            let partition = name_of(cx, partition);
+            let partition = name_of(cx.metadata, partition);
             let pause_ms = (cx.reactor.now() - paused_at).as_millis() as u64;
             tracing::info!(partition, %from, %to, pause_ms, "moved a partition to another shard");
         } else if self.handover.origin == Some(MoveOrigin::Balancer) {

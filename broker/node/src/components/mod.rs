@@ -3,10 +3,10 @@
 
 pub mod balancer;
 mod handover;
+mod portability;
 pub mod publish;
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -17,37 +17,30 @@ use ringlog_api::forward::AutoTopicCreation;
 use ringlog_api::outcome::{AfterForward, EnvelopedRequest, ForwardFailure};
 use ringlog_api::table::{ApiSpec, ListenerKind};
 use ringlog_api::{HandlerOutcome, Request, ResponseTarget, table};
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
 use ringlog_cluster::membership::handle::{ForwardedRequest, MembershipMessage};
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::StateResult;
-use ringlog_dirs::scheduler::IoClass;
-use ringlog_ids::{DirIndex, ShardId};
+use ringlog_ids::ShardId;
 use ringlog_metadata::MetadataDelta;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::replica::{AckRecipient, PartitionProgress};
-use ringlog_partition::slab::{DiskWorkKey, ForwardKey, LogKey, Slab};
-use ringlog_shard::JobQueue;
-use ringlog_shard::buf::{ReadBuf, Slice};
-use ringlog_storage::journal;
+use ringlog_partition::slab::{ForwardKey, LogKey, Slab};
+use ringlog_shard::buf::Slice;
+use ringlog_store::{ColdRead, FetchEntry, ReadPurpose, StoreEvent};
 use ringlog_wire::ErrorCode;
 
 use crate::components::balancer::ShardBalancer;
 use crate::components::handover::ShardHandover;
 use crate::components::publish::MetadataPublisher;
 use crate::context::Context;
-use crate::context::disk::{DiskWork, QueuedIo};
 use crate::context::outbox::Responder;
 use crate::coordinators::Coordinators;
 use crate::coordinators::calls::CoordinatorCalls;
 use crate::coordinators::creations::RequestedTopics;
-use crate::disk::journal::Journals;
-use crate::disk::reader::DiskReader;
-use crate::disk::space_monitor::SpaceMonitor;
-use crate::disk::writer::{DiskWriter, note_end};
-use crate::files::read::{ColdRead, FetchEntry, ReadPurpose};
 use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::logs::cleaner::LogCleaner;
 use crate::logs::flushes::FlushTimers;
@@ -57,7 +50,6 @@ use crate::logs::producers::ProducerStateMaintenance;
 use crate::logs::pulse::WriteProgressMonitor;
 use crate::logs::retention::RetentionChecks;
 use crate::logs::usage::UsageMeter;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::message::event::{ShardEvent, ShareEvent, ShareStateCaller};
 use crate::message::handover::HandoverMessage;
 use crate::message::{BusMessage, CoordinatorCaller, JobCompletion, LinkMessage};
@@ -71,26 +63,6 @@ use crate::requests::partition_calls::PartitionCalls;
 use crate::requests::produce::{PendingProduces, PooledProduceData, fail_unacked};
 use crate::shares::SharePartitionManager;
 use crate::tier::{TierComponents, downloads};
-
-/// The components that use the disk for all others.
-#[derive(Default)]
-pub struct DiskComponents {
-    pub journals: Journals,
-    pub writer: DiskWriter,
-    pub reader: DiskReader,
-    /// One for each log directory.
-    pub spaces: Vec<SpaceMonitor>,
-    pub pulse: WriteProgressMonitor,
-    pub usage: UsageMeter,
-}
-
-impl DiskComponents {
-    /// The components for this many log directories.
-    pub fn new(dirs: usize) -> DiskComponents {
-        let spaces = DirIndex::all(dirs).map(SpaceMonitor::new).collect();
-        DiskComponents { journals: Journals::new(dirs), spaces, ..DiskComponents::default() }
-    }
-}
 
 /// The most topics that a shard is having created automatically. Clients ask again for the others.
 const AUTO_CREATIONS_MAX: usize = 10_000;
@@ -146,7 +118,8 @@ pub struct Components {
     pub flushes: FlushTimers,
     pub checkpoints: OffsetCheckpoints,
     pub producers: ProducerStateMaintenance,
-    pub disk: DiskComponents,
+    pub pulse: WriteProgressMonitor,
+    pub usage: UsageMeter,
     /// A buffer for one log's commit; only its capacity is kept.
     pub advanced: PartitionProgress,
 }
@@ -285,7 +258,7 @@ impl Components {
     /// durable records and submits its new writes. This also delivers the shard's messages to
     /// itself.
     pub fn commit(&mut self, cx: &mut Context<'_>) {
-        self.disk.journals.begin_commit(cx);
+        cx.store().begin_commit();
         // Each step can make work for an earlier one. For example, an acknowledgement lets a
         // coordinator append again. So a step runs only when all earlier ones have nothing left,
         // and then does its work for all logs at once.
@@ -294,9 +267,9 @@ impl Components {
             self.publisher.report(cx, &self.lifecycle, &self.checkpoints);
             if let Some(message) = cx.outbox.local.pop_front() {
                 self.message(cx, cx.metadata.shard, message);
-            } else if let Some(log_key) = cx.logs.next_dirty() {
+            } else if let Some(log_key) = cx.logs.next_touched() {
                 self.commit_log(cx, log_key);
-            } else if self.disk.journals.write(cx) {
+            } else if cx.store().write_journals() {
                 // The write has marked its logs again, and their commits acknowledge the records.
                 continue;
             } else if self.replication.pushing.has_work() {
@@ -305,10 +278,8 @@ impl Components {
                 // Run fetches after all logs, so that one pass covers all partitions that have
                 // changed.
                 self.fetches.run_woken(cx);
-            } else if let Some((dir, next)) = cx.disk.pop_queued(cx.reactor.now()) {
+            } else if !cx.store().start_queued(|purpose| self.is_wanted(purpose)) {
                 // The scheduler comes last, so that it chooses among all requests of this turn.
-                self.start_queued(cx, dir, next);
-            } else {
                 break;
             }
         }
@@ -318,31 +289,10 @@ impl Components {
     pub fn commit_deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let has_news = !cx.outbox.events.is_empty() || !cx.outbox.local.is_empty();
         let has_pushes = self.replication.pushing.has_work();
-        if has_news || has_pushes || !cx.logs.dirty().is_empty() || self.fetches.has_woken() {
+        if has_news || has_pushes || cx.logs.has_touched() || self.fetches.has_woken() {
             return Some(cx.reactor.now());
         }
-        let deadlines = [cx.disk.deadline(cx.reactor.now()), self.disk.journals.deadline(cx)];
-        deadlines.into_iter().flatten().min()
-    }
-
-    /// Starts what the scheduler of a log directory has chosen.
-    fn start_queued(&mut self, cx: &mut Context<'_>, dir: DirIndex, request: QueuedIo) {
-        match request {
-            QueuedIo::Commit(log_key, class) => self.disk.writer.start_commit(cx, log_key, class),
-            QueuedIo::Read(read) if self.is_wanted(&read.purpose) => {
-                self.disk.reader.resume(cx, read)
-            }
-            QueuedIo::Read(_) => {}
-            QueuedIo::Background(bytes, job) => {
-                let ticket =
-                    cx.disk.dirs[dir].scheduler.begin(cx.reactor.now(), IoClass::Background, 1);
-                cx.spawn(dir, JobQueue::Background, move || JobCompletion::Background {
-                    ticket,
-                    bytes,
-                    result: Box::new(job()),
-                });
-            }
-        }
+        cx.logs.deadline(cx.reactor.now())
     }
 
     /// Lets every component look at a log that has changed in this turn.
@@ -351,22 +301,20 @@ impl Components {
         // First the clients: move the high watermark, and answer those who have waited for it.
         // `self.advanced` is only a buffer that saves allocations.
         let mut advanced = std::mem::take(&mut self.advanced);
-        replica.partition.advance(&mut advanced);
-        let topic_partition = replica.topic_partition;
-        let leader = replica.partition.followed();
+        replica.partition_mut().advance(&mut advanced);
+        let topic_partition = replica.topic_partition();
+        let leader = replica.partition().followed();
         self.notify(cx, log_key, &mut advanced);
         self.advanced = advanced;
         upkeep::propose_isr(cx, log_key);
         self.partition_calls.check_deletions(cx, log_key);
         self.coordinators.progress(cx, log_key);
-        // Then the disk. The steps above may have appended records, and the writer needs to know
-        // whether a journal takes them.
-        self.disk.journals.offer(cx, log_key);
-        self.disk.writer.commit(cx, log_key);
+        // Then the disk, because the steps above may have appended records.
+        cx.store().commit(log_key);
         self.flushes.after_commit(cx, log_key);
         RetentionChecks::after_commit(cx, log_key);
         self.producers.count_producers(cx, log_key);
-        self.producers.note_encoding(cx, log_key);
+        self.producers.note_encoding(cx.logs, log_key);
         // This may take the log out of the table, so the steps after it name only the partition.
         self.lifecycle.after_commit(cx, log_key);
         let ReplicationState { pushing, links, .. } = &mut self.replication;
@@ -559,8 +507,11 @@ impl Components {
     /// A job on a helper thread has ended.
     pub fn completed(&mut self, cx: &mut Context<'_>, completion: JobCompletion) {
         match completion {
-            JobCompletion::LogOp { dir, queue, token, job, result } => {
-                self.disk.writer.blocking_done(cx, dir, queue, token, job, result);
+            JobCompletion::Store(job) => {
+                cx.store().job_done(job);
+                while let Some(read) = cx.store().next_search() {
+                    self.search(cx, read);
+                }
             }
             JobCompletion::Checked(key, wrapped, Ok(())) => {
                 send_to_controller(cx, key, wrapped);
@@ -582,15 +533,9 @@ impl Components {
             JobCompletion::Rescued(log_key, result) => {
                 self.lifecycle.rescued(cx, log_key, result.ok())
             }
-            JobCompletion::Background { ticket, bytes, result } => {
-                cx.end_ticket(ticket, bytes);
+            JobCompletion::Background(of_store, result) => {
+                cx.store().job_done(of_store);
                 self.completed(cx, *result);
-            }
-            JobCompletion::Read(read, queue, result) => {
-                self.disk.reader.blocking_read_done(cx, read, queue, result);
-                while let Some(read) = self.disk.reader.next_search() {
-                    self.search(cx, read);
-                }
             }
             JobCompletion::AbortedIndex { entry_ref, log_key, search, plan, queue, bytes } => {
                 self.fetches.on_index_read(cx, entry_ref, log_key, (search, plan), queue, bytes);
@@ -612,38 +557,7 @@ impl Components {
             JobCompletion::LogClosed(dir, topic_partition, it) => {
                 self.lifecycle.log_closed(dir, topic_partition, it.is_ok())
             }
-            JobCompletion::JournalFile(dir, kind, job, it) => {
-                self.disk.journals.file_job_done(cx, dir, kind, job, it)
-            }
-            JobCompletion::JournalWritten(token, bytes) => self.disk_done(cx, token, bytes, None),
-            JobCompletion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
             JobCompletion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
-        }
-    }
-
-    /// An operation on the ring has ended.
-    pub fn disk_done(
-        &mut self,
-        cx: &mut Context<'_>,
-        token: u64,
-        result: io::Result<u32>,
-        buffer: Option<ReadBuf>,
-    ) {
-        let bytes = result.as_ref().ok().copied().map(u64::from);
-        match cx.disk.in_flight.remove(DiskWorkKey::from_u64(token)) {
-            Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
-            Some(DiskWork::Journal(kind, begun, ticket)) => {
-                note_end(cx, begun, Some(ticket), bytes);
-                cx.disk.dirs[ticket.dir].has_written |=
-                    result.is_ok() && kind == journal::JournalKind::Flushed;
-                self.disk.journals.disk_done(cx, ticket.dir, kind, result.map(drop));
-            }
-            Some(DiskWork::Read { by, ticket, begun }) => {
-                note_end(cx, begun, Some(ticket), bytes);
-                let buffer = result.map(|_| buffer.expect("a read on the ring has a buffer"));
-                self.disk.reader.read_done(cx, by, buffer);
-            }
-            None => tracing::error!(token, "internal error: an unknown disk operation completed"),
         }
     }
 
@@ -710,22 +624,11 @@ impl Components {
                 }
                 ShardEvent::FindEnds(leader, lookup) => self.peers.find_ends(cx, leader, lookup),
                 ShardEvent::LogFailed(log_key) => self.produces.log_failed(cx, log_key),
-                ShardEvent::Read(read) => self.disk.reader.start_read(cx, read),
-                ShardEvent::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
+                ShardEvent::Read(read) => cx.store().read(read),
+                ShardEvent::Store(event) => self.store_event(cx, event),
                 ShardEvent::Share(event) => self.share_event(cx, event),
-                ShardEvent::Damaged(log_key, offset, purpose) => {
-                    let waits = self.replication.repairs.found(cx, log_key, offset);
-                    let slices =
-                        if waits { Ok(Vec::new()) } else { Err(ErrorCode::CorruptMessage) };
-                    self.read_done(cx, purpose, slices);
-                }
-                ShardEvent::Gap(read, end) => self.gap_found(cx, read, end),
                 ShardEvent::Verify(log_key) => self.replication.repairs.verify(cx, log_key),
                 ShardEvent::Repaired(log_key) => self.cleaner.repaired(log_key),
-                ShardEvent::Search(read) => self.search(cx, read),
-                ShardEvent::SearchDone { request, at, found } => {
-                    self.offsets.offset_search_done(cx, request, at, Ok(found));
-                }
                 ShardEvent::CreateTopics(log_key, creation) => {
                     self.create_topics(cx, log_key, *creation)
                 }
@@ -737,6 +640,22 @@ impl Components {
                         markers,
                     );
                 }
+            }
+        }
+    }
+
+    fn store_event(&mut self, cx: &mut Context<'_>, event: StoreEvent) {
+        match event {
+            StoreEvent::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
+            StoreEvent::Damaged(log_key, offset, purpose) => {
+                let waits = self.replication.repairs.found(cx, log_key, offset);
+                let slices = if waits { Ok(Vec::new()) } else { Err(ErrorCode::CorruptMessage) };
+                self.read_done(cx, purpose, slices);
+            }
+            StoreEvent::Gap(read, end) => self.gap_found(cx, read, end),
+            StoreEvent::Search(read) => self.search(cx, read),
+            StoreEvent::SearchDone { request, at, found } => {
+                self.offsets.offset_search_done(cx, request, at, Ok(found));
             }
         }
     }
@@ -767,9 +686,9 @@ impl Components {
             && !self.fetches.is_for_repair(read.purpose)
             && gaps::must_fill(cx, read.log_key, from..end)
         {
-            cx.emit(ShardEvent::Damaged(read.log_key, end - 1, read.purpose));
+            cx.emit(StoreEvent::Damaged(read.log_key, end - 1, read.purpose));
         } else {
-            self.disk.reader.skip_to(cx, read, end);
+            cx.store().skip_to(read, end);
         }
     }
 
@@ -825,7 +744,7 @@ impl Components {
     fn search(&mut self, cx: &mut Context<'_>, read: ColdRead) {
         match read.purpose {
             ReadPurpose::Offsets { request, .. } if self.offsets.is_wanted(request) => {
-                self.offsets.search(cx, &mut self.disk.reader, read);
+                self.offsets.search(cx, read);
             }
             purpose => self.read_done(cx, purpose, Err(ErrorCode::NetworkException)),
         }

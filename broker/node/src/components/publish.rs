@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringlog_api::MetadataCache;
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::cluster::holds::RetentionHolds;
@@ -58,9 +59,9 @@ impl MetadataPublisher {
     ) {
         assert!(!self.is_applying, "one delta is in flight at a time");
         assert!(Arc::ptr_eq(&cx.metadata.image, &delta.old), "deltas arrive in order");
-        let problems = problems_to_log(cx);
+        let problems = problems_to_log(cx.metadata);
         cx.metadata.image = Arc::clone(&delta.new);
-        log_new_problems(cx, &problems);
+        log_new_problems(cx.metadata, &problems);
         let gone: Vec<_> = delta.deleted_topics().map(|topic| topic.id).collect();
         let named =
             |id: &Uuid| cx.metadata.topics.with_id(*id).map(|topic| Arc::clone(&topic.name));
@@ -107,9 +108,9 @@ impl MetadataPublisher {
 
     /// Reconfigures all logs for new holds.
     pub fn apply_holds(cx: &mut Context<'_>, holds: Arc<RetentionHolds>) {
-        let problems = problems_to_log(cx);
+        let problems = problems_to_log(cx.metadata);
         cx.metadata.holds = holds;
-        log_new_problems(cx, &problems);
+        log_new_problems(cx.metadata, &problems);
         for id in Arc::clone(&cx.metadata.image).topics.keys() {
             refresh_topic(cx, *id);
         }
@@ -150,16 +151,12 @@ impl MetadataPublisher {
 }
 
 /// The problems concern the whole process, so only shard 0 logs them.
-fn problems_to_log(cx: &Context<'_>) -> Vec<String> {
-    if cx.metadata.shard == ShardId::FIRST {
-        cx.metadata.configuration_problems()
-    } else {
-        Vec::new()
-    }
+fn problems_to_log(metadata: &MetadataCache) -> Vec<String> {
+    if metadata.shard == ShardId::FIRST { metadata.configuration_problems() } else { Vec::new() }
 }
 
-fn log_new_problems(cx: &Context<'_>, before: &[String]) {
-    for problem in problems_to_log(cx).iter().filter(|it| !before.contains(it)) {
+fn log_new_problems(metadata: &MetadataCache, before: &[String]) {
+    for problem in problems_to_log(metadata).iter().filter(|it| !before.contains(it)) {
         tracing::error!("{problem}");
     }
 }
@@ -213,7 +210,7 @@ fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
     let (rules, config) = cx.metadata.settings_of(&topic.name.name);
     for log_key in log_keys {
         if let Some(replica) = cx.logs.get_mut(log_key) {
-            replica.partition.reconfigure(rules, config.clone());
+            replica.partition_mut().reconfigure(rules, config.clone());
         }
         // A weaker durability may release waiting acknowledgements, and a stronger one needs a
         // flush.

@@ -2,15 +2,8 @@
 //! rest through a [`Context`]. It reaches components that it does not import through the
 //! [`Outbox`].
 
-pub mod caches;
-pub mod disk;
-pub mod log_sets;
-pub mod log_state;
-pub mod logs;
 pub mod outbox;
-pub mod prefetch;
 pub mod shared;
-pub mod turn_budget;
 pub mod work;
 
 use std::sync::Arc;
@@ -19,9 +12,10 @@ use std::time::Duration;
 
 use ringlog_api::pieces::PIECE;
 use ringlog_api::{EncodedResponse, MetadataCache, ResponseTarget};
+use ringlog_budgets::account::MemoryAccount;
+use ringlog_budgets::turn::TurnBudget;
 use ringlog_coordinators::{CoordinatorRequest, TypedRequest, txn};
 use ringlog_dirs::log_dirs::LogDir;
-use ringlog_dirs::scheduler::{IoClass, IoTicket};
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::cluster::holds::RetentionHolds;
 use ringlog_metadata::internal_topics::CoordinatorKind;
@@ -35,25 +29,20 @@ use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::bucket::{BucketRequest, BucketResult};
 use ringlog_partition::tier::read_cache::{CacheLimits, RemoteReadCache};
 use ringlog_partition::topics::{PartitionLocation, Topics};
-use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
+use ringlog_shard::buf::Slice;
 use ringlog_shard::panics::contain;
 use ringlog_shard::{ConnId, JobQueue};
+use ringlog_store::{StoreHost, StoreIo, StoreSettings, piece_sizes};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::context::disk::{DiskState, QueuedIo};
-use crate::context::logs::OpenLogs;
 use crate::context::outbox::{ConnectionAction, Outbox, Responder};
 use crate::context::shared::ProcessState;
-use crate::context::turn_budget::TurnBudget;
-use crate::memory::account::MemoryAccount;
-use crate::memory::pool::piece_sizes;
 use crate::memory::readers::{RecordsSize, UnreadRecords};
 use crate::message::event::{ShardEvent, TxnVerification};
 use crate::message::{BusMessage, CoordinatorCaller, JobCompletion, ShardMessage, ShardReactor};
 
-/// Bytes of memory that a request may need beyond its own size: a new chunk of the largest size for
-/// each of a few partitions.
-pub const MEMORY_RESERVE: usize = 4 << 20;
+/// The store of a shard's open logs.
+pub type LogStore = ringlog_store::LogStore<ShardMessage>;
 
 /// Unread responses may pin 1/8 of the pool. That leaves room for reads even if the pool shrinks.
 const PINNED_SHARE: usize = 8;
@@ -68,8 +57,7 @@ pub struct ContextState {
     account: MemoryAccount,
     turn: TurnBudget,
     pub metadata: MetadataCache,
-    pub logs: OpenLogs,
-    pub disk: DiskState,
+    pub logs: LogStore,
     downloads: RemoteReadCache<Slice>,
     readers: UnreadRecords,
     outbox: Outbox,
@@ -93,6 +81,11 @@ impl ContextState {
             in_flight_bytes: config.download_in_flight_bytes(),
             weight: |bytes| piece_sizes(bytes).sum(),
         };
+        let settings = StoreSettings {
+            io: config.io,
+            has_journal: config.journal_size > 0,
+            shards: config.shards,
+        };
         ContextState {
             readers: UnreadRecords::new(&account),
             account,
@@ -113,8 +106,7 @@ impl ContextState {
                 audit: Default::default(),
                 status: Arc::clone(&shared.status),
             },
-            logs: OpenLogs::new(shared.dirs.open.len()),
-            disk: DiskState::new(&shared.dirs.open),
+            logs: LogStore::new(Arc::clone(&shared.dirs), settings),
             shared,
             counters: ShardCounters::default(),
             log_limiter: LogLimiter::default(),
@@ -130,7 +122,6 @@ impl ContextState {
             turn: &mut self.turn,
             metadata: &mut self.metadata,
             logs: &mut self.logs,
-            disk: &mut self.disk,
             downloads: &mut self.downloads,
             readers: &mut self.readers,
             outbox: &mut self.outbox,
@@ -153,9 +144,7 @@ pub struct Context<'a> {
     /// Metadata, and where partitions are.
     pub metadata: &'a mut MetadataCache,
     /// This shard's open logs.
-    pub logs: &'a mut OpenLogs,
-    /// The disk scheduler, open files and disk operations in flight.
-    pub disk: &'a mut DiskState,
+    pub logs: &'a mut LogStore,
     /// What this shard has read from the bucket.
     pub downloads: &'a mut RemoteReadCache<Slice>,
     /// The records that this shard's consumers have not read.
@@ -257,9 +246,20 @@ impl<'a> Context<'a> {
         self.shared.common_lines.allow(self.reactor.steady_ms(), self.metadata.shard, problem)
     }
 
-    /// Reserves the file descriptors that this many open logs need.
-    pub fn reserve_descriptors(&mut self, logs: usize) {
-        self.disk.handles.reserve(&self.shared.connections, self.shared.config.shards, logs);
+    /// The store of logs, for what needs the disk or the pool's memory.
+    #[inline(always)]
+    pub fn store(&mut self) -> StoreIo<'_, ShardMessage> {
+        self.logs.io(StoreHost {
+            reactor: self.reactor,
+            account: self.account,
+            turn: self.turn,
+            descriptors: &self.shared.connections,
+            downloads: self.downloads,
+            events: &mut self.outbox.events,
+            counters: self.counters,
+            log_limiter: self.log_limiter,
+            is_stopping: self.metadata.stopping,
+        })
     }
 
     /// Runs `job` on a helper thread of the log directory `dir`.
@@ -278,22 +278,17 @@ impl<'a> Context<'a> {
         self.reactor.blocking_unordered(Box::new(|| ShardMessage::Completed(Box::new(job()))));
     }
 
-    /// Runs a short blocking `job` with the lowest disk and CPU priority. `bytes` estimates how
-    /// much it reads and writes in `dir`. Jobs run in order, and jobs that have not started when
-    /// the shard stops are dropped.
+    /// See [`StoreIo::run_background`].
     pub fn run_background(
         &mut self,
         dir: DirIndex,
         bytes: u64,
         job: impl FnOnce() -> JobCompletion + Send + 'static,
     ) {
-        let job = QueuedIo::Background(bytes, Box::new(job));
-        self.disk.dirs[dir].scheduler.push(self.reactor.now(), IoClass::Background, job);
-    }
-
-    /// Tells a directory's scheduler that a request has ended after it has moved `bytes`.
-    pub fn end_ticket(&mut self, ticket: IoTicket, bytes: u64) {
-        self.disk.dirs[ticket.dir].scheduler.end(self.reactor.now(), ticket, bytes);
+        self.store().run_background(dir, bytes, |of_store| {
+            let completion = JobCompletion::Background(of_store, Box::new(job()));
+            ShardMessage::Completed(Box::new(completion))
+        });
     }
 
     /// Sends a request to the bucket, which the broker must have. `then` runs on another thread,
@@ -338,7 +333,7 @@ impl<'a> Context<'a> {
     /// producer's previous transaction. The write would make both transactions one. This starts to
     /// settle the previous one.
     pub fn must_settle_first(&mut self, log_key: LogKey, producer_id: i64, epoch: i16) -> bool {
-        let producers = self.logs.get(log_key).map(|it| it.partition.log.producers());
+        let producers = self.logs.get(log_key).map(|it| it.partition().log.producers());
         let is_open = producers.is_some_and(|it| it.is_open_before(producer_id, epoch));
         if is_open {
             self.emit(ShardEvent::Superseded { log_key, producer_id, epoch });
@@ -368,43 +363,6 @@ impl<'a> Context<'a> {
         self.post(shard, message);
     }
 
-    /// Frees `bytes` of the pool's budget by evicting cached records. Says whether enough is free
-    /// now. The caches fill the budget, so this must be called before every allocation. Work that
-    /// must not wait, such as a transaction marker, ignores the result and overdraws the budget.
-    pub fn reclaim_memory(&mut self, bytes: usize) -> bool {
-        while !self.reactor.pool().has_capacity(bytes) {
-            if !self.evict() {
-                self.disk.is_short_of_memory = true;
-                return self.reactor.pool().free_bytes() >= bytes;
-            }
-        }
-        true
-    }
-
-    /// Evicts one chunk from the caches of written and of read records. Says whether they had one.
-    pub fn evict(&mut self) -> bool {
-        let budget = self.reactor.pool().budget_bytes();
-        let reads = &mut self.disk.read_cache;
-        reads.evict(budget, self.logs.oldest_serial())
-            || self.logs.evict_oldest()
-            || reads.evict(budget, None)
-            || self.downloads.evict(self.reactor.steady_ms())
-    }
-
-    /// Frees memory for a request with `bytes` of records. Returns whether the request may begin.
-    ///
-    /// A large request needs no more free memory than one of a megabyte, and overdraws the budget
-    /// with the rest. So it gets through any shard, and small requests cannot starve it.
-    pub fn reclaim_for_records(&mut self, bytes: usize) -> bool {
-        let wanted = bytes + MEMORY_RESERVE;
-        caches::avoid_page_faults(self, wanted);
-        let has_capacity = self.reclaim_memory(wanted) || {
-            let pool = self.reactor.pool();
-            pool.free_bytes() >= (CHUNK_BYTES_MAX + MEMORY_RESERVE).min(pool.budget_bytes() / 2)
-        };
-        has_capacity && !self.has_backlogged_dir()
-    }
-
     /// How many bytes the unread responses of this shard may [pin](crate::memory::readers). They
     /// may have records of any shard, so they pin nothing new while any shard is short of memory.
     pub fn pinnable_bytes(&mut self) -> usize {
@@ -420,28 +378,13 @@ impl<'a> Context<'a> {
         self.readers.bytes_max(conn, pinnable, bytes_min)
     }
 
-    /// The part of the pool that the unwritten records of one log directory may take, in bytes.
-    pub fn memory_per_dir(&mut self) -> u64 {
-        (self.reactor.pool().budget_bytes() / self.shared.dirs.open.len()) as u64
-    }
-
-    /// Whether producers have to wait for one of several disks. Otherwise a disk that hangs would
-    /// keep all memory. Once that disk is down, its records are refused, and the others go on.
-    fn has_backlogged_dir(&mut self) -> bool {
-        self.shared.dirs.are_several() && {
-            let limit = self.memory_per_dir() / 4 * 3;
-            let mut dirs = self.logs.by_dir.iter().zip(&self.shared.dirs.open);
-            dirs.any(|(sums, dir)| sums.held_bytes > limit && !dir.is_down())
-        }
-    }
-
     /// The counters to update for a topic: those of the leader's log if it is open here, otherwise
     /// those kept per topic or for deleted topics.
     pub fn topic_counts(&mut self, location: PartitionLocation, topic: Uuid) -> &mut TopicCounters {
         if let PartitionLocation::Leader(log_key) = location
             && let Some(replica) = self.logs.get_mut(log_key)
         {
-            return &mut replica.counts;
+            return replica.counts_mut();
         }
         if self.metadata.topics.with_id(topic).is_some() {
             self.counters.apart.entry(topic).or_default()

@@ -10,9 +10,9 @@ use ringlog_metrics::status::HealthFindings;
 use ringlog_partition::slab::{ProduceKey, SessionKey};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, ShardId};
+use ringlog_store::prefetch::APPENDS_MAX;
 use rustc_hash::FxHashMap;
 
-use super::prefetch::APPENDS_MAX;
 use crate::message::event::ShardEvent;
 use crate::message::{BusMessage, ProducePart, ProducedPartition, ShardMessage, ShardReactor};
 

@@ -26,8 +26,8 @@ use ringlog_net::resolver::ListenerSecurity;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::catch_up::CatchUpWindows;
 use ringlog_storage::producer::ProducerHistory;
+use ringlog_store::LocalReplica;
 
-use crate::context::logs::LocalReplica;
 use crate::memory::congestion::CongestedTopics;
 use crate::memory::loans::MemoryLoans;
 

@@ -4,10 +4,10 @@ use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::{CommittedOffsets, CoordinatorKind};
 use ringlog_shard::panics::contain;
+use ringlog_store::CoordinatorIncarnation;
 
 use super::{Coordinators, panics};
 use crate::context::Context;
-use crate::files::read::CoordinatorIncarnation;
 
 /// A page ends with the topic that brings it to this many offsets. That bounds how long one page
 /// keeps the shard from its clients.

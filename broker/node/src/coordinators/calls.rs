@@ -14,6 +14,8 @@ use std::collections::VecDeque;
 
 use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::{CoordinatorCall, CoordinatorCallWeight, CoordinatorResponses};
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
+use ringlog_budgets::turn::TurnTask;
 use ringlog_coordinators::memory::Owner;
 use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse, RESPONSE_BYTES_MAX};
 use ringlog_metadata::TopicPartition;
@@ -26,8 +28,6 @@ use super::share_calls::ShareStateCalls;
 use super::share_offsets::ShareOffsetCalls;
 use crate::context::Context;
 use crate::context::outbox::Responder;
-use crate::context::turn_budget::TurnTask;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::message::CoordinatorCaller;
 
 /// Bytes of memory that the responses for one request may take. The response that crosses this

@@ -9,20 +9,20 @@
 
 use std::collections::VecDeque;
 
+use ringlog_budgets::turn::TurnTask;
 use ringlog_coordinators::{CoordinatorMachine, ReplaySummary, RequestTicket};
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::panics::contain;
 use ringlog_storage::ReadPlan;
+use ringlog_store::{ColdRead, CoordinatorIncarnation, ReadPurpose, within_a_read};
 use ringlog_wire::error::ErrorCode;
 
 use super::{Coordinator, CoordinatorLoader, Coordinators};
-use crate::context::Context;
-use crate::context::turn_budget::TurnTask;
-use crate::files::read::{ColdRead, CoordinatorIncarnation, ReadPurpose, within_a_read};
-use crate::memory::account::MemoryCategory;
+use crate::context::{Context, LogStore};
 use crate::message::event::ShardEvent;
+use ringlog_budgets::account::MemoryCategory;
 
 /// How many loads of a shard read from the disk at a time.
 const READS_MAX: usize = 4;
@@ -42,7 +42,7 @@ impl Coordinators {
         }
         while cx.turn.has_time(TurnTask::CoordinatorLoads)
             && self.may_resume_load()
-            && let Some(log_key) = self.most_urgent_load(cx)
+            && let Some(log_key) = self.most_urgent_load(cx.logs)
         {
             self.paused.remove(&log_key);
             self.read_on(cx, log_key);
@@ -58,10 +58,10 @@ impl Coordinators {
     }
 
     /// The paused load that goes on next.
-    fn most_urgent_load(&self, cx: &Context<'_>) -> Option<LogKey> {
+    fn most_urgent_load(&self, logs: &LogStore) -> Option<LogKey> {
         self.paused.iter().copied().min_by_key(|log_key| {
             let reader = self.by_log.get(log_key)?.reader.as_ref()?;
-            let end = cx.logs.get(*log_key)?.partition.log.end_offset();
+            let end = logs.get(*log_key)?.partition().log.end_offset();
             Some((!reader.is_awaited, end - reader.next))
         })
     }
@@ -69,15 +69,13 @@ impl Coordinators {
     /// Begins to load the coordinator of a log, if it has one and this node leads it.
     pub(super) fn load(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(replica) = cx.logs.get(log_key) else { return };
-        let Some(kind) = CoordinatorKind::of_topic(&replica.partition.topic.name) else { return };
-        if replica.state.is_removing()
-            || !replica.partition.is_leader()
-            || replica.partition.log.is_failed()
+        let Some(kind) = CoordinatorKind::of_topic(&replica.partition().topic.name) else { return };
+        if replica.state().is_removing() || !replica.partition().is_leader() || replica.is_failed()
         {
             return;
         }
-        let topic_partition = replica.topic_partition;
-        let next = replica.partition.log.log_start_offset();
+        let topic_partition = replica.topic_partition();
+        let next = replica.partition().log.log_start_offset();
         let defaults = &cx.shared.config.defaults;
         let loaded_at = super::clock(cx);
         let machine =
@@ -119,13 +117,13 @@ impl Coordinators {
                 self.paused.insert(log_key);
                 return;
             }
-            let log = &replica.partition.log;
+            let log = &replica.partition().log;
             let from = reader.next.max(log.log_start_offset());
             let end = log.end_offset();
             if from >= end {
                 return self.read_to_the_end(cx, log_key);
             }
-            let upto = replica.partition.high_watermark();
+            let upto = replica.partition().high_watermark();
             if from >= upto {
                 // Reading resumes when the log advances.
                 return;
@@ -211,7 +209,7 @@ impl Coordinators {
             Ok(Ok(replayed)) => {
                 reader.next = replayed.next;
                 self.weigh(log_key);
-                self.log_skipped(cx, log_key, &replayed);
+                self.log_skipped(cx.logs, log_key, &replayed);
                 replayed.next > from
             }
             Ok(Err(error)) => {
@@ -226,12 +224,12 @@ impl Coordinators {
     }
 
     /// Logs the records that the replay skipped.
-    fn log_skipped(&self, cx: &Context<'_>, log_key: LogKey, replayed: &ReplaySummary) {
+    fn log_skipped(&self, logs: &LogStore, log_key: LogKey, replayed: &ReplaySummary) {
         let ReplaySummary { unknown, unreadable, why, .. } = replayed;
         if *unknown == 0 && *unreadable == 0 {
             return;
         }
-        let dir = cx.logs.get(log_key).map(|replica| replica.partition.log.dir().display());
+        let dir = logs.get(log_key).map(|replica| replica.partition().log.dir().display());
         let dir = dir.map(|dir| dir.to_string()).unwrap_or_default();
         if *unknown > 0 {
             tracing::warn!(dir, unknown, "skipped coordinator records of unknown types");
@@ -280,7 +278,7 @@ impl Coordinators {
     }
 
     fn loading_failed(&mut self, cx: &mut Context<'_>, log_key: LogKey, why: &str) {
-        let dir = cx.logs.get(log_key).map(|replica| replica.partition.log.dir().to_path_buf());
+        let dir = cx.logs.get(log_key).map(|replica| replica.partition().log.dir().to_path_buf());
         tracing::error!(partition = ?dir, why, "a coordinator's log cannot be read");
         self.unload(cx, log_key);
         self.unread.push((cx.reactor.steady_ms() + RELOAD_MS, log_key));

@@ -27,7 +27,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_api::MetadataCache;
 use ringlog_api::partitions::{PartitionOperation, PartitionResponses, WriteMarker};
+use ringlog_budgets::turn::TurnTask;
 use ringlog_config::random_uuid;
 use ringlog_coordinators::memory::{CoordinatorMemory, Owner};
 use ringlog_coordinators::{
@@ -46,17 +48,15 @@ use ringlog_partition::slab::{
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::panics::contain;
 use ringlog_storage::transaction::TxnMarker;
+use ringlog_store::{CoordinatorIncarnation, PoolMemory};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression};
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
 
 use self::producer_ids::ProducerIdPool;
-use crate::context::turn_budget::TurnTask;
 use crate::context::{Context, work};
-use crate::files::read::CoordinatorIncarnation;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
-use crate::memory::pool::PoolMemory;
 use crate::message::{BusMessage, CoordinatorCaller, event};
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
 
 /// Bytes of the pool that are freed before a coordinator handles a request: enough for a full
 /// batch (`max.message.bytes`) plus a margin.
@@ -277,11 +277,11 @@ impl Coordinators {
 /// Whether the coordinator `log_key` may write records. It overdraws a pool that producers or
 /// consumers have filled, unless its own records pile up, as they do on a disk that hangs.
 fn may_append(cx: &mut Context<'_>, log_key: LogKey) -> bool {
-    cx.reclaim_memory(HEADROOM_BYTES)
+    cx.store().reclaim_memory(HEADROOM_BYTES)
         || cx
             .logs
             .get(log_key)
-            .is_some_and(|it| it.partition.log.held_bytes() < 2 * HEADROOM_BYTES as u64)
+            .is_some_and(|it| it.partition().log.held_bytes() < 2 * HEADROOM_BYTES as u64)
 }
 
 /// Returns the batch in `bytes` with this codec, unless that would make it larger.
@@ -314,7 +314,7 @@ impl Coordinators {
         topic_partition: TopicPartition,
         subrequest: CoordinatorRequest,
     ) {
-        let log_key = match self.find(cx, topic_partition) {
+        let log_key = match self.find(cx.metadata, topic_partition) {
             Ok(log_key) => log_key,
             Err(code) => {
                 return cx.post(from, BusMessage::Coordinated { caller, response: Err(code) });
@@ -391,9 +391,9 @@ impl Coordinators {
         if !may_append(cx, log_key) {
             return self.respond_to_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
         }
-        self.keep_query(cx, ticket, &event);
+        self.keep_query(cx.logs, ticket, &event);
         self.busiest_group.count(&event);
-        let partition = cx.logs.get(log_key).map(|it| &it.partition);
+        let partition = cx.logs.get(log_key).map(|it| it.partition());
         let is_under_min_isr = partition.is_some_and(|it| it.is_under_min_isr());
         let is_replicated = partition.is_some_and(|it| !it.followers().is_empty());
         match event {
@@ -428,9 +428,13 @@ impl Coordinators {
     }
 
     /// The key of the log of a partition's coordinator. The coordinator may still be loading.
-    fn find(&self, cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
-        match cx.metadata.location(topic_partition) {
-            _ if cx.metadata.stopping => Err(ErrorCode::NotCoordinator),
+    fn find(
+        &self,
+        metadata: &MetadataCache,
+        topic_partition: TopicPartition,
+    ) -> Result<LogKey, ErrorCode> {
+        match metadata.location(topic_partition) {
+            _ if metadata.stopping => Err(ErrorCode::NotCoordinator),
             Some(PartitionLocation::Leader(log_key)) if self.by_log.contains_key(&log_key) => {
                 Ok(log_key)
             }
@@ -481,7 +485,7 @@ impl Coordinators {
         let producer_ids = &mut self.producer_ids;
         let context = StepContext {
             clock: clock(cx),
-            end_offset: cx.logs.get(log_key).map_or(0, |it| it.partition.log.end_offset()),
+            end_offset: cx.logs.get(log_key).map_or(0, |it| it.partition().log.end_offset()),
             topics,
             new_uuid: &mut random_uuid,
             next_producer_id: &mut || producer_ids.take(id_floor),
@@ -491,11 +495,11 @@ impl Coordinators {
         let caller = cause.and_then(|ticket| self.callers.get(CallerKey::from_u64(ticket.0)));
         self.memory.set_requester(caller.and_then(|it| it.requester.clone()));
         let batch_bytes = cx.logs.get(log_key).map_or(0, |it| {
-            let segment_bytes = it.partition.log.config().segment_bytes as usize;
+            let segment_bytes = it.partition().log.config().segment_bytes as usize;
             // The compressed size is known only when the decision can no longer be undone. So
             // `max.message.bytes` does not limit a batch that will be compressed.
             match coordinator.compression {
-                Compression::None => segment_bytes.min(it.partition.rules.message_bytes_max),
+                Compression::None => segment_bytes.min(it.partition().rules.message_bytes_max),
                 _ => segment_bytes,
             }
         });
@@ -529,7 +533,7 @@ impl Coordinators {
         let CoordinatorResult { records, transactional, commands } = decision;
         cx.logs.add_work(log_key, work::of_decision(records.len()));
         let end = if records.is_empty() {
-            cx.logs.get(log_key).map(|replica| replica.partition.log.end_offset())
+            cx.logs.get(log_key).map(|replica| replica.partition().log.end_offset())
         } else {
             self.append_decision(cx, log_key, &records, transactional)
         };
@@ -566,9 +570,9 @@ impl Coordinators {
         }
         let compression = self.by_log.get(&log_key)?.compression;
         let bytes = compress(builder.finish(), compression, &mut self.codecs);
-        cx.reclaim_memory(bytes.len() + HEADROOM_BYTES);
+        cx.store().reclaim_memory(bytes.len() + HEADROOM_BYTES);
         let (batch, _) = Batch::parse(&bytes).expect("it was just built");
-        let partition = &mut cx.logs.get_mut(log_key)?.partition;
+        let partition = cx.logs.get_mut(log_key)?.partition_mut();
         let mut memory = PoolMemory(cx.reactor.pool());
         match partition.append_as_coordinator(wall_time, &mut memory, &batch) {
             Ok(appended) => {
@@ -597,7 +601,7 @@ impl Coordinators {
                 return self.read_on(cx, log_key);
             }
             let Some(replica) = cx.logs.get(log_key) else { return };
-            let durable = replica.partition.high_watermark();
+            let durable = replica.partition().high_watermark();
             if coordinator.held.front().is_none_or(|(end, _)| *end > durable) {
                 return;
             }
@@ -622,7 +626,7 @@ impl Coordinators {
                 cx.emit(event::ShardEvent::WriteMarkers(incarnation, markers));
             }
             CoordinatorCommand::CallState(call) => self.call_state(cx, log_key, call),
-            CoordinatorCommand::Prune(before) => self.begin_pruning(cx, log_key, before),
+            CoordinatorCommand::Prune(before) => self.begin_pruning(cx.logs, log_key, before),
         }
     }
 

@@ -49,7 +49,7 @@ impl Coordinators {
         let begun = cx
             .logs
             .get_mut(log_key)
-            .map(|it| it.partition.begin_offsets_verification(producer.0, producer.1, claim));
+            .map(|it| it.partition_mut().begin_offsets_verification(producer.0, producer.1, claim));
         let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
             Ok(Some(guard)) => guard,
             Ok(None) => return self.decide_offsets(cx, log_key, ticket, commit),
@@ -121,10 +121,10 @@ impl Coordinators {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let replica = cx.logs.get_mut(log_key).ok_or(ErrorCode::NotCoordinator)?;
-        if replica.partition.is_under_min_isr() {
+        if replica.partition().is_under_min_isr() {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
-        replica.partition.check_offsets_verification(producer_id, epoch, guard)
+        replica.partition_mut().check_offsets_verification(producer_id, epoch, guard)
     }
 }
 

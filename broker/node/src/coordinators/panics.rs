@@ -19,7 +19,7 @@ const AFTER_REQUEST_MS: i64 = 1000;
 /// Logs and counts a panic in the coordinator of a log.
 pub(super) fn report(cx: &mut Context<'_>, log_key: LogKey, panic: &CaughtPanic) {
     cx.shared.status.lock().internal_errors.add(cx.reactor.now());
-    let dir = cx.logs.get(log_key).map(|it| it.partition.log.dir().display().to_string());
+    let dir = cx.logs.get(log_key).map(|it| it.partition().log.dir().display().to_string());
     let why = &panic.message;
     tracing::error!(partition = dir, why, "internal error in a coordinator. Please report this");
 }

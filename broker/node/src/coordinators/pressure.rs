@@ -1,5 +1,6 @@
 //! Tells the operator that the coordinators' memory is filling up, and who has been refused.
 
+use ringlog_budgets::account::MemoryCategory;
 use ringlog_coordinators::memory::{MemoryRefusal, RefusalReason};
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metrics::refusals::ResponsibleParty;
@@ -7,7 +8,6 @@ use ringlog_metrics::resources::ExhaustedResource;
 
 use super::Coordinators;
 use crate::context::Context;
-use crate::memory::account::MemoryCategory;
 
 /// The percentage of the limit from which `/health` and the log warn.
 const WARNING_PERCENT: usize = 80;

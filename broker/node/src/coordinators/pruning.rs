@@ -8,7 +8,7 @@ use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
 
 use super::Coordinators;
-use crate::context::Context;
+use crate::context::{Context, LogStore};
 use crate::message::event::ShardEvent;
 
 /// A new log start offset that waits for a flush.
@@ -21,18 +21,18 @@ pub(super) struct PendingLogStart {
 
 impl Coordinators {
     /// Flushes the log, so that the records below `before` can be pruned.
-    pub(super) fn begin_pruning(&mut self, cx: &mut Context<'_>, log_key: LogKey, before: i64) {
+    pub(super) fn begin_pruning(&mut self, logs: &mut LogStore, log_key: LogKey, before: i64) {
         if let Some(coordinator) = self.by_log.get_mut(&log_key)
-            && let Some(replica) = cx.logs.get_mut(log_key)
-            && replica.partition.log.log_start_offset() < before
+            && let Some(replica) = logs.get_mut(log_key)
+            && replica.partition().log.log_start_offset() < before
         {
-            let log = &mut replica.partition.log;
+            let log = &mut replica.partition_mut().log;
             log.flush();
             // An earlier pruning keeps its place, or slow flushes would put both off for ever.
             coordinator
                 .pruning
                 .get_or_insert(PendingLogStart { before, flush_end: log.end_offset() });
-            cx.logs.touch(log_key);
+            logs.touch(log_key);
         }
     }
 
@@ -41,12 +41,12 @@ impl Coordinators {
         if let Some(coordinator) = self.by_log.get_mut(&log_key)
             && let Some(PendingLogStart { before, flush_end }) = coordinator.pruning
             && let Some(replica) = cx.logs.get_mut(log_key)
-            && flush_end <= replica.partition.log.flushed_offset()
+            && flush_end <= replica.partition().log.flushed_offset()
         {
             coordinator.pruning = None;
             let mut advanced = PartitionProgress::default();
-            let old_start = replica.partition.log.log_start_offset();
-            if let Ok(start) = replica.partition.delete_records(before, &mut advanced) {
+            let old_start = replica.partition().log.log_start_offset();
+            if let Ok(start) = replica.partition_mut().delete_records(before, &mut advanced) {
                 cx.counters.share_state.pruned_records += start.abs_diff(old_start);
                 cx.emit(ShardEvent::Advanced(log_key, advanced));
                 cx.logs.touch(log_key);

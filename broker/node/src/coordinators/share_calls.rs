@@ -11,6 +11,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use ringlog_api::MetadataCache;
 use ringlog_api::find_coordinator::topic_of;
 use ringlog_api::forward;
 use ringlog_coordinators::CoordinatorRequest;
@@ -64,14 +65,14 @@ fn is_ordered(request: &StateRequest) -> bool {
     matches!(request, StateRequest::Initialize { .. } | StateRequest::Delete)
 }
 
-fn is_retriable(cx: &Context<'_>, key: &ShareKey, code: ErrorCode) -> bool {
+fn is_retriable(metadata: &MetadataCache, key: &ShareKey, code: ErrorCode) -> bool {
     match code {
         ErrorCode::CoordinatorNotAvailable
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::NotCoordinator => true,
         // The coordinator's metadata may lag behind this shard's.
         ErrorCode::UnknownTopicOrPartition => {
-            cx.metadata.image.partition(key.topic, key.partition).is_some()
+            metadata.image.partition(key.topic, key.partition).is_some()
         }
         _ => false,
     }
@@ -135,7 +136,7 @@ impl ShareStateCalls {
     pub fn answered(&mut self, cx: &mut Context<'_>, call: StateCallKey, result: StateResult) {
         let Some(pending) = self.calls.get_mut(call) else { return };
         if let Err(StateError { code, message }) = &result
-            && is_retriable(cx, &pending.key, *code)
+            && is_retriable(cx.metadata, &pending.key, *code)
             && !cx.metadata.stopping
         {
             let again_at = cx.reactor.now() + backoff(pending.failures);

@@ -14,6 +14,7 @@ use ringlog_api::describe_share_group_offsets::{
     RequestedShareOffsets, ShareOffset, ShareOffsets, ShareOffsetsCall,
 };
 use ringlog_api::{PARTITIONS_MAX, ResponseTarget};
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
 use ringlog_coordinators::group::share;
 use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest};
@@ -26,7 +27,6 @@ use ringlog_wire::ErrorCode;
 use super::calls::QUEUED_MAX;
 use crate::context::Context;
 use crate::context::outbox::Responder;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::message::event::{EndOffsetLookup, ShardEvent, ShareStateCaller};
 use crate::message::{CoordinatorCaller, Ends};
 

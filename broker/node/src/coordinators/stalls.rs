@@ -23,7 +23,7 @@ use ringlog_shard::panics::contain;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Coordinators, clock};
-use crate::context::Context;
+use crate::context::{Context, LogStore};
 
 /// How long a transaction coordinator waits for replicas, in milliseconds. It is longer than the
 /// controller needs to fence a dead follower, because a reload forgets which epoch a producer had
@@ -46,12 +46,12 @@ impl Coordinators {
         else {
             return false;
         };
-        let committed = replica.partition.high_watermark();
+        let committed = replica.partition().high_watermark();
         let is_late = |it: UnreplicatedRecords| {
             committed < it.end && it.deadline_ms <= cx.reactor.steady_ms()
         };
-        committed < replica.partition.log.end_offset()
-            && (replica.partition.is_under_min_isr()
+        committed < replica.partition().log.end_offset()
+            && (replica.partition().is_under_min_isr()
                 || coordinator.unreplicated.is_some_and(is_late))
     }
 
@@ -62,8 +62,8 @@ impl Coordinators {
         else {
             return;
         };
-        let committed = replica.partition.high_watermark();
-        let end = replica.partition.log.durable_offset();
+        let committed = replica.partition().high_watermark();
+        let end = replica.partition().log.durable_offset();
         coordinator.unreplicated.take_if(|it| it.end <= committed);
         if committed < end && coordinator.unreplicated.is_none() {
             let defaults = &cx.shared.config.defaults;
@@ -108,15 +108,15 @@ impl Coordinators {
     /// can answer it if the log stalls.
     pub(super) fn keep_query(
         &mut self,
-        cx: &Context<'_>,
+        logs: &LogStore,
         ticket: RequestTicket,
         event: &CoordinatorEvent,
     ) {
         if event.query().is_some()
             && let Some(pending) = self.callers.get_mut(CallerKey::from_u64(ticket.0))
-            && let Some(replica) = cx.logs.get(pending.log_key)
-            && replica.partition.high_watermark() < replica.partition.log.end_offset()
-            && !replica.partition.followers().is_empty()
+            && let Some(replica) = logs.get(pending.log_key)
+            && replica.partition().high_watermark() < replica.partition().log.end_offset()
+            && !replica.partition().followers().is_empty()
         {
             pending.query = Some(Box::new(event.clone()));
         }
@@ -144,7 +144,7 @@ impl Coordinators {
     ) -> Result<CoordinatorResponse, ErrorCode> {
         let is_stalled = self.is_stalled(cx, log_key);
         let topics = self.topics(cx);
-        let partition = &cx.logs.get(log_key).ok_or(ErrorCode::NotCoordinator)?.partition;
+        let partition = &cx.logs.get(log_key).ok_or(ErrorCode::NotCoordinator)?.partition();
         let coordinator = self.by_log.get_mut(&log_key).ok_or(ErrorCode::NotCoordinator)?;
         if let Some(reader) = &mut coordinator.reader {
             reader.is_awaited |= !event.visits_everything();

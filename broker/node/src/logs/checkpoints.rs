@@ -24,10 +24,10 @@ use ringlog_partition::datadir::{FileOperation, PartitionEnd};
 use ringlog_partition::replica::ReplicaRole;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
+use ringlog_store::LogSet;
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
-use crate::context::log_sets::LogSet;
 use crate::message::{AfterCheckpoint, BusMessage, JobCompletion, RoutedPartitionResponse};
 
 /// A broker in a cluster stops if failing checkpoint writes keep it from applying metadata for this
@@ -77,7 +77,7 @@ impl OffsetCheckpoints {
             dirty: assignments.count(dir) == 0,
             ..CheckpointFiles::default()
         };
-        self.dirs = DirIndex::all(cx.disk.dirs.len()).map(files).collect();
+        self.dirs = DirIndex::all(cx.shared.dirs.open.len()).map(files).collect();
         self.store(ends);
     }
 
@@ -94,10 +94,10 @@ impl OffsetCheckpoints {
         for log_key in cx.logs.in_set(LogSet::Unreported) {
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
             if replica.has_unsaved_start() {
-                let log_start = replica.partition.log.log_start_offset();
-                unsaved.entry(replica.dir).or_default().push((log_key, log_start));
+                let log_start = replica.partition().log.log_start_offset();
+                unsaved.entry(replica.dir()).or_default().push((log_key, log_start));
             }
-            if !replica.state.is_removing() && replica.has_unreported_offsets() {
+            if !replica.state().is_removing() && replica.has_unreported_offsets() {
                 ends.push(replica.report_offsets());
             }
         }
@@ -118,7 +118,7 @@ impl OffsetCheckpoints {
         let mut ends = Vec::new();
         for log_key in log_keys {
             if let Some(replica) = cx.logs.live_mut(log_key)
-                && replica.reported.high_watermark != replica.partition.high_watermark()
+                && replica.has_unreported_high_watermark()
             {
                 ends.push(replica.report_offsets());
             }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use ringlog_api::MetadataCache;
 use ringlog_config::random_uuid;
 use ringlog_dirs::blocking::BlockingDisk;
 use ringlog_dirs::space::DiskSpace;
@@ -28,14 +29,13 @@ use ringlog_shard::JobQueue;
 use ringlog_storage::cleaner::{CleanError, Cleaner, CleanerBacklog, CleanerPace, CleanerProgress};
 use ringlog_storage::cleaner::{CleanerTraffic, STEP_READ_BYTES_MAX, SegmentSwap};
 use ringlog_storage::{DiskError, DiskErrorKind};
+use ringlog_store::{LocalReplica, LogSet};
 use rustc_hash::FxHashMap;
 
-use crate::context::Context;
-use crate::context::log_sets::LogSet;
-use crate::context::logs::LocalReplica;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
+use crate::context::{Context, LogStore};
 use crate::message::event::ShardEvent;
 use crate::message::{BusMessage, CleanerJob, JobCompletion};
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
 
 /// How often a pending swap checks whether its log has been flushed. This is about the duration of
 /// one flush.
@@ -100,25 +100,26 @@ impl LogCleaner {
     /// What an operator must know if compaction does not keep up.
     pub fn warning(&self, cx: &Context<'_>) -> Option<String> {
         self.round.as_ref().filter(|round| round.pace.is_falling_behind())?;
-        let dirtiest = self.cleanable_logs(cx).max_by_key(|it| it.partition.log.dirty_bytes())?;
+        let dirtiest =
+            self.cleanable_logs(cx.logs).max_by_key(|it| it.partition().log.dirty_bytes())?;
         Some(format!(
             "Compaction falls behind on shard {}: {} MiB are not compacted, with the largest part \
              in {}. Check the load on the disk, log.cleaner.io.max.bytes.per.second and \
              log.cleaner.dedupe.buffer.size, or spread the writes over more shards and disks.",
             cx.metadata.shard.index(),
             self.backlog(cx).bytes >> 20,
-            dirtiest.partition.log.dir().display(),
+            dirtiest.partition().log.dir().display(),
         ))
     }
 
     /// The logs that were compacted at the last tick, except for the corrupt ones.
-    fn cleanable_logs<'a>(&self, cx: &'a Context<'_>) -> impl Iterator<Item = &'a LocalReplica> {
+    fn cleanable_logs<'a>(&self, logs: &'a LogStore) -> impl Iterator<Item = &'a LocalReplica> {
         let log_keys = self.sizes.keys().filter(|&log_key| !self.uncleanable.contains(log_key));
-        log_keys.filter_map(|log_key| cx.logs.get(*log_key))
+        log_keys.filter_map(|log_key| logs.get(*log_key))
     }
 
     fn backlog(&self, cx: &Context<'_>) -> CleanerBacklog {
-        let bytes = self.cleanable_logs(cx).map(|it| it.partition.log.dirty_bytes()).sum();
+        let bytes = self.cleanable_logs(cx.logs).map(|it| it.partition().log.dirty_bytes()).sum();
         CleanerBacklog { at_ms: cx.reactor.steady_ms(), bytes }
     }
 
@@ -140,7 +141,7 @@ impl LogCleaner {
     /// Returns the bytes that were appended to the compacted logs since the last call.
     fn measure_growth(&mut self, cx: &mut Context<'_>) -> u64 {
         let compacted = cx.logs.in_set(LogSet::Compacted).into_iter();
-        let size = |log_key| Some((log_key, cx.logs.get(log_key)?.partition.log.size_bytes()));
+        let size = |log_key| Some((log_key, cx.logs.get(log_key)?.partition().log.size_bytes()));
         let sizes =
             compacted.filter(|&log_key| is_compacted(cx, log_key)).filter_map(size).collect();
         let before = std::mem::replace(&mut self.sizes, sizes);
@@ -167,7 +168,7 @@ impl LogCleaner {
         let candidates =
             compacted.filter(|&log_key| is_compacted(cx, log_key) && !is_skipped(log_key));
         let due = candidates.filter_map(|log_key| {
-            let partition = &cx.logs.get(log_key)?.partition;
+            let partition = cx.logs.get(log_key)?.partition();
             Some((log_key, partition.log.needs_cleaning(wall_time, partition.high_watermark())?))
         });
         // Logs that are retried go first, starting with the oldest failure.
@@ -181,15 +182,15 @@ impl LogCleaner {
         }
         let Some((log_key, _)) = dirtiest else { return };
         let replica = cx.logs.get_mut(log_key).expect("it was just found");
-        let topic_partition = replica.topic_partition;
-        let partition = &mut replica.partition;
+        let topic_partition = replica.topic_partition();
+        let partition = replica.partition_mut();
         let plan = partition.log.begin_cleaning(wall_time, partition.high_watermark());
         let mut plan = plan.expect("a round is due");
-        if !is_fully_replicated(cx, topic_partition) {
+        if !is_fully_replicated(cx.metadata, topic_partition) {
             plan.keep_tombstones();
             cx.counters.cleanup.rounds_keeping_tombstones += 1;
         }
-        let partition = &mut cx.logs.get_mut(log_key).expect("it was just found").partition;
+        let partition = cx.logs.get_mut(log_key).expect("it was just found").partition_mut();
         partition.purged_below = partition.purged_below.max(plan.purges_below());
         cx.shared.cleaning_shards.fetch_add(1, Relaxed);
         let mut limits = settings(cx).limits;
@@ -243,11 +244,15 @@ impl LogCleaner {
         let log_dir = cx.log_dir(round.log_key);
         let mut disk = log_dir.blocking();
         let space = Arc::clone(&log_dir.space);
-        let may_wait = cx.disk.dirs[dir].deleted_files.hold_space();
+        let may_wait = cx.logs.deleted_files(dir).hold_space();
         let step =
             move |cleaner, disk| JobCompletion::Cleaner(step(cleaner, disk, &space, may_wait));
-        let log =
-            &mut cx.logs.get_mut(round.log_key).expect("it stays for its round").partition.log;
+        let log = &mut cx
+            .logs
+            .get_mut(round.log_key)
+            .expect("it stays for its round")
+            .partition_mut()
+            .log;
         match swap {
             _ if is_cancelled => cx.spawn(dir, JobQueue::Unordered, move || {
                 // Files that cannot be removed now are removed by the next round or when the log is
@@ -292,7 +297,7 @@ impl LogCleaner {
                 let pause = if round.pace.is_urgent() {
                     Duration::ZERO
                 } else {
-                    cx.disk.dirs[dir].scheduler.cpu_pause(now, now - round.resumes_at)
+                    cx.logs.cpu_pause(dir, now, now - round.resumes_at)
                 };
                 let seconds = (read + written) as f64 / settings(cx).bytes_per_second;
                 let throttle = Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()));
@@ -300,12 +305,12 @@ impl LogCleaner {
                 round.paused = Some((cleaner, swap));
             }
             CleanerJob::NoSpace(cleaner) => {
-                cx.disk.dirs[dir].deleted_files.hurry();
+                cx.logs.deleted_files(dir).hurry();
                 round.resumes_at = cx.reactor.now() + SPACE_POLL;
                 round.paused = Some((cleaner, None));
             }
             CleanerJob::Swapped(cleaner, swap, deleted) => {
-                if let Err(error) = finish_swap(cx, round.log_key, &swap, deleted) {
+                if let Err(error) = finish_swap(cx.logs, round.log_key, &swap, deleted) {
                     return self.end_round(cx, Err(error.into()));
                 }
                 if let Some(size) = self.sizes.get_mut(&round.log_key) {
@@ -323,7 +328,7 @@ impl LogCleaner {
             self.round.take().expect("a round ends once");
         cx.shared.cleaning_shards.fetch_sub(1, Relaxed);
         let replica = cx.logs.get_mut(log_key).expect("it stays for its round");
-        let log = &mut replica.partition.log;
+        let log = &mut replica.partition_mut().log;
         log.end_cleaning(result.as_ref().ok().copied().flatten());
         let partition = log.dir().display();
         cx.counters.cleanup.rounds_failed += u64::from(result.is_err());
@@ -371,21 +376,21 @@ fn settings(cx: &Context<'_>) -> CleanerSettings {
 /// Whether every assigned replica is in sync, and so has all records below the high watermark. Only
 /// then may tombstones and markers go: a replica that never got them would keep the deleted or
 /// aborted records, and serve them when it leads.
-fn is_fully_replicated(cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
-    let partition = cx.metadata.image.partition(topic_partition.topic, topic_partition.index);
+fn is_fully_replicated(metadata: &MetadataCache, topic_partition: TopicPartition) -> bool {
+    let partition = metadata.image.partition(topic_partition.topic, topic_partition.index);
     partition.is_some_and(|it| it.replicas.iter().all(|replica| it.isr.contains(replica)))
 }
 
 /// Whether the log `log_key` is in service and its policy is to compact.
 fn is_compacted(cx: &Context<'_>, log_key: LogKey) -> bool {
     cx.logs.get(log_key).is_some_and(|replica| {
-        let log = &replica.partition.log;
+        let log = &replica.partition().log;
         log.config().cleanup.compact
             && !log.is_failed()
-            && !replica.state.is_removing()
-            && !replica.state.is_switching()
+            && !replica.state().is_removing()
+            && !replica.state().is_switching()
             && !cx.log_dir(log_key).is_down()
-            && replica.partition.requested_truncation().is_none()
+            && replica.partition().requested_truncation().is_none()
             && !cx.metadata.stopping
     })
 }
@@ -420,14 +425,14 @@ fn step(
 }
 
 fn finish_swap(
-    cx: &mut Context<'_>,
+    logs: &mut LogStore,
     log_key: LogKey,
     swap: &SegmentSwap,
     deleted: Result<Vec<PathBuf>, DiskError>,
 ) -> Result<(), DiskError> {
-    let log = &mut cx.logs.get_mut(log_key).expect("it stays for its round").partition.log;
+    let log = &mut logs.get_mut(log_key).expect("it stays for its round").partition_mut().log;
     let result = log.finish_swap(swap, deleted);
-    cx.disk.handles.close_readers(log_key);
-    cx.logs.touch(log_key);
+    logs.close_readers(log_key);
+    logs.touch(log_key);
     result
 }

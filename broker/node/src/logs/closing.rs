@@ -31,8 +31,8 @@ use ringlog_shard::fs::{DataDir, REPLACEMENT_SUFFIX, Volume};
 use ringlog_shard::threads;
 use ringlog_storage::index::TIME_ENTRY_BYTES;
 use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind};
+use ringlog_store::LocalReplica;
 
-use crate::context::logs::LocalReplica;
 use crate::context::shared::{ClosedLog, StoppedShard};
 
 /// How many logs of a directory are closed at a time. A thread may wait for the disk whenever it
@@ -199,7 +199,7 @@ impl ClosingLog {
     /// Takes the first step.
     fn begin(mut replica: LocalReplica, volume: &Volume, mut disk: ClosingDisk) -> ClosingLog {
         let (topic_partition, end) = replica.report_offsets();
-        let open = replica.partition.log;
+        let open = replica.into_partition().log;
         let old_recovery_point = open.recovery_point();
         let log = ClosedLog {
             topic_partition,
@@ -235,7 +235,7 @@ pub fn close_logs(dirs: &LogDirs, shards: Vec<StoppedShard>, is_complete: bool) 
     for StoppedShard { open, unopened } in shards {
         closed.extend(unopened);
         for replica in open {
-            by_dir[replica.dir.index()].1.push(replica);
+            by_dir[replica.dir().index()].1.push(replica);
         }
     }
     let others_need_journal = !is_complete || closed.iter().any(|log| log.needs_journal);

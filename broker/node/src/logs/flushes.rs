@@ -1,13 +1,13 @@
 //! Implements `flush.ms`: a log is flushed that long after its first unflushed append.
 //!
-//! Each log has its own [deadline](crate::message::handover::PortableState::flush_due_ms), which
+//! Each log has its own [deadline](ringlog_store::LocalReplica::flush_due_ms), which
 //! goes with it to another shard. This file keeps only an index of the deadlines.
 
 use std::collections::BTreeSet;
 
 use ringlog_partition::slab::LogKey;
 
-use crate::context::Context;
+use crate::context::{Context, LogStore};
 
 /// The logs of one shard by their deadlines, in milliseconds of the steady clock. The entry of a
 /// log that has left stays until it is due.
@@ -18,22 +18,23 @@ impl FlushTimers {
     /// Starts the log's timer if it needs one, or shortens it if `flush.ms` was lowered.
     pub fn after_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
-        let log = &replica.partition.log;
+        let log = &replica.partition().log;
         let Some(flush_ms) = log.config().flush.ms else { return };
         let due_ms = cx.reactor.steady_ms().saturating_add(flush_ms);
-        let deadline = &mut replica.portable.flush_due_ms;
+        let deadline = replica.flush_due_ms();
         if log.unflushed_messages() == 0 || deadline.is_some_and(|running| running <= due_ms) {
             return;
         }
-        if let Some(later_ms) = deadline.replace(due_ms) {
+        replica.set_flush_due_ms(Some(due_ms));
+        if let Some(later_ms) = deadline {
             self.0.remove(&(later_ms, log_key));
         }
         self.0.insert((due_ms, log_key));
     }
 
     /// Goes on with the timer of a log that has come from another shard.
-    pub fn adopt(&mut self, cx: &Context<'_>, log_key: LogKey) {
-        if let Some(due_ms) = cx.logs.get(log_key).and_then(|log| log.portable.flush_due_ms) {
+    pub fn adopt(&mut self, logs: &LogStore, log_key: LogKey) {
+        if let Some(due_ms) = logs.get(log_key).and_then(|log| log.flush_due_ms()) {
             self.0.insert((due_ms, log_key));
         }
     }
@@ -49,8 +50,8 @@ impl FlushTimers {
             && let Some((_, log_key)) = self.0.pop_first()
         {
             if let Some(replica) = cx.logs.get_mut(log_key) {
-                replica.portable.flush_due_ms = None;
-                replica.partition.log.flush();
+                replica.set_flush_due_ms(None);
+                replica.partition_mut().log.flush();
                 cx.logs.touch(log_key);
             }
         }

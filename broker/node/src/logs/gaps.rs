@@ -9,7 +9,7 @@ use crate::context::Context;
 /// Whether a reader has to wait at a gap between two segments, because it may be refilled.
 pub fn must_fill(cx: &mut Context<'_>, log_key: LogKey, gap: Range<i64>) -> bool {
     let is_suspect =
-        cx.logs.get(log_key).is_some_and(|it| it.partition.log.is_gap_suspect(gap.end));
+        cx.logs.get(log_key).is_some_and(|it| it.partition().log.is_gap_suspect(gap.end));
     if is_suspect && other_replicas(cx, log_key).is_empty() {
         give_up(cx, log_key, gap);
         return false;
@@ -19,7 +19,7 @@ pub fn must_fill(cx: &mut Context<'_>, log_key: LogKey, gap: Range<i64>) -> bool
 
 /// Lets readers skip offsets that no replica has.
 pub fn give_up(cx: &mut Context<'_>, log_key: LogKey, offsets: Range<i64>) {
-    let Some(log) = cx.logs.get_mut(log_key).map(|it| &mut it.partition.log) else { return };
+    let Some(log) = cx.logs.get_mut(log_key).map(|it| &mut it.partition_mut().log) else { return };
     log.accept_gap(offsets.end);
     cx.counters.faults.corrupt_reads += 1;
     tracing::error!(
@@ -32,7 +32,7 @@ pub fn give_up(cx: &mut Context<'_>, log_key: LogKey, offsets: Range<i64>) {
 
 /// The other replicas of the log `log_key`.
 pub fn other_replicas(cx: &Context<'_>, log_key: LogKey) -> Vec<i32> {
-    let topic_partition = cx.logs.get(log_key).map(|replica| replica.topic_partition);
+    let topic_partition = cx.logs.get(log_key).map(|replica| replica.topic_partition());
     let partition = topic_partition.and_then(|topic_partition| {
         cx.metadata.image.partition(topic_partition.topic, topic_partition.index)
     });

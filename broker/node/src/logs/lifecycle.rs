@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use ringlog_api::MetadataCache;
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_config::random_uuid;
 use ringlog_dirs::blocking::{disk_error, partition_dir};
@@ -33,20 +34,18 @@ use ringlog_storage::{
     AppendError, Disk, DiskError, Durability, Log, LogConfig, LookBack, OpenError, RecoveryHint,
     RecoveryReport, Truncation, journal,
 };
+use ringlog_store::{
+    FailedLogAction, LocalReplica, LogDeparture, LogFacts, LogMemory, LogSet, LogState, PoolMemory,
+};
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
 use self::moves::LogDirMoves;
 use crate::context::Context;
-use crate::context::log_sets::LogSet;
-use crate::context::log_state::{FailedLogAction, LogDeparture, LogFacts, LogState};
-use crate::context::logs::LocalReplica;
 use crate::context::shared::ClosedLog;
 use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::logs::outages::DiskOutages;
-use crate::memory::pool::{LogMemory, PoolMemory};
 use crate::message::event::ShardEvent;
-use crate::message::handover::PortableState;
 use crate::message::{AfterCheckpoint, BusMessage, JobCompletion, Opened};
 
 /// A log that was opened before its shard started.
@@ -96,7 +95,7 @@ impl LogManager {
             self.suspects.insert(topic_partition);
         }
         if matches!(opened, Some(Err(OpenError::Stranded))) {
-            cx.disk.dirs[dir].fences.stranded.insert(topic_partition, leftover);
+            cx.logs.fences(dir).stranded.insert(topic_partition, leftover);
         }
         let Some(opened) = opened else { return self.withhold(cx, dir, topic_partition, hint) };
         self.place_opened(cx, dir, topic_partition, hint, opened);
@@ -175,7 +174,7 @@ impl LogManager {
         partition.log.reconfigure(config);
         partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
         if let Some(leader) = self.closed[dir].leader(topic_partition) {
-            cx.reclaim_for_records(leader.unwritten_bytes());
+            cx.store().reclaim_for_records(leader.unwritten_bytes());
             let wall_time = cx.reactor.wall_time();
             let epoch = cx.metadata.leader_epoch(topic_partition.topic, topic_partition.index);
             partition.restore_pushed(
@@ -189,13 +188,11 @@ impl LogManager {
             partition.resume(leader);
         }
         // The report of a stranded log does not say whether its journal was intact.
-        let was_stranded = cx.disk.dirs[dir].fences.stranded.remove(&topic_partition).is_some();
+        let was_stranded = cx.logs.fences(dir).stranded.remove(&topic_partition).is_some();
         let is_suspect = self.suspects.remove(&topic_partition);
         let is_damaged = has_lost_records || was_stranded || is_suspect;
-        let portable = PortableState { is_damaged, ..PortableState::default() };
-        let replica = LocalReplica::new(topic_partition, dir, partition, portable);
-        let log_key = cx.logs.insert(replica);
-        cx.reserve_descriptors(cx.logs.len());
+        let replica = LocalReplica::new(topic_partition, dir, partition, is_damaged);
+        let log_key = cx.store().insert(replica);
         lead_or_follow(cx, log_key);
         if report.may_lack_segment {
             cx.emit(ShardEvent::Verify(log_key));
@@ -333,19 +330,21 @@ impl LogManager {
     /// After a commit: reports a log that has failed, and takes out a log whose time has come.
     pub fn after_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(replica) = cx.logs.get(log_key) else { return };
-        let partition = &replica.partition;
+        let partition = replica.partition();
         if partition.log.is_failed() {
             self.note_failure(cx, log_key);
-        } else if replica.state == LogState::Serving && partition.requested_truncation().is_none() {
+        } else if replica.state() == LogState::Serving && partition.requested_truncation().is_none()
+        {
             // Nearly every commit ends here, and need not gather the facts.
             return;
         }
         let replica = cx.logs.get(log_key).expect("a failure does not take a log out");
-        match replica.state.departure(self.facts(cx, replica)) {
+        match replica.state().departure(self.facts(cx.metadata, replica)) {
             None => {}
             Some(LogDeparture::Remove) => self.remove_log(cx, log_key),
             Some(LogDeparture::Strand) => {
-                cx.disk.dirs[replica.dir].fences.stranded.insert(replica.topic_partition, None);
+                let (dir, topic_partition) = (replica.dir(), replica.topic_partition());
+                cx.logs.fences(dir).stranded.insert(topic_partition, None);
                 self.remove_log(cx, log_key);
             }
             Some(LogDeparture::Truncate(truncation)) => self.truncate(cx, log_key, truncation),
@@ -353,13 +352,13 @@ impl LogManager {
         }
     }
 
-    fn facts(&self, cx: &Context<'_>, replica: &LocalReplica) -> LogFacts {
+    fn facts(&self, metadata: &MetadataCache, replica: &LocalReplica) -> LogFacts {
         LogFacts {
-            is_quiet: replica.partition.is_quiet(),
-            needs_journal: replica.partition.log.needs_journal(),
-            keeps_files: self.closed[replica.dir].is_withheld(replica.topic_partition),
-            truncation: replica.partition.requested_truncation(),
-            is_stopping: cx.metadata.stopping,
+            is_quiet: replica.partition().is_quiet(),
+            needs_journal: replica.partition().log.needs_journal(),
+            keeps_files: self.closed[replica.dir()].is_withheld(replica.topic_partition()),
+            truncation: replica.partition().requested_truncation(),
+            is_stopping: metadata.stopping,
         }
     }
 
@@ -367,17 +366,13 @@ impl LogManager {
     fn note_failure(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let now_ms = cx.reactor.steady_ms();
         let replica = cx.logs.get_mut(log_key).expect("the log was just committed");
-        let log = &replica.partition.log;
+        let log = &replica.partition().log;
         let failure = *log.failure().expect("the log has failed");
         let unflushed = log.flushed_offset()..log.end_offset();
-        if log.ops_in_flight() == 0 {
-            replica.files.clear();
-        }
-        if replica.state.has_failed() {
+        if !replica.begin_recovery(now_ms) {
             return;
         }
-        replica.state.fail(now_ms);
-        let topic_partition = replica.topic_partition;
+        let topic_partition = replica.topic_partition();
         let cause = OfflineCause::of_failure(&failure);
         let error = format_args!("{failure}; the offsets {unflushed:?} are not flushed");
         self.outages.went_offline(cx, topic_partition, cause, &error);
@@ -393,9 +388,9 @@ impl LogManager {
             return;
         };
         let offset = truncation.offset();
-        let dir = replica.dir;
+        let dir = replica.dir();
         let (topic_partition, mut end) = replica.report_offsets();
-        let log = &replica.partition.log;
+        let log = &replica.partition().log;
         let partition = log.dir().display();
         let log_end = log.end_offset();
         match offset < end.high_watermark && log.size_bytes() > 0 {
@@ -404,8 +399,8 @@ impl LogManager {
                 let what = "replacing the log with one that continues after the bucket's records";
                 tracing::info!(%partition, log_end, ?truncation, "{what}")
             }
-            _ if replica.partition.is_leader() && log.size_bytes() == 0 => {}
-            _ if replica.partition.is_leader() => {
+            _ if replica.partition().is_leader() && log.size_bytes() == 0 => {}
+            _ if replica.partition().is_leader() => {
                 let what =
                     "dropping a mirror's records, to go on after those that its source lacks";
                 tracing::warn!(%partition, log_end, ?truncation, "{what}")
@@ -419,7 +414,7 @@ impl LogManager {
             }
             false => {}
         }
-        self.closed[dir].truncate(topic_partition, replica.partition, truncation, &mut end);
+        self.closed[dir].truncate(topic_partition, replica.into_partition(), truncation, &mut end);
         cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(vec![(topic_partition, end)]));
         cx.post(
             ShardId::FIRST,
@@ -456,10 +451,13 @@ impl LogManager {
     fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
         for log_key in cx.logs.in_set(LogSet::Failed) {
             let Some(replica) = cx.logs.get(log_key) else { continue };
-            if !replica.partition.may_reopen() {
+            if !replica.partition().may_reopen() {
                 continue;
             }
-            match replica.state.after_failure(cx.reactor.steady_ms(), &self.facts(cx, replica)) {
+            match replica
+                .state()
+                .after_failure(cx.reactor.steady_ms(), &self.facts(cx.metadata, replica))
+            {
                 FailedLogAction::Wait => {}
                 FailedLogAction::Rescue => begin_rescue(cx, log_key),
                 FailedLogAction::Reopen => self.reopen(cx, log_key),
@@ -478,7 +476,7 @@ impl LogManager {
         if cx.logs.live(log_key).is_some()
             && let Some(replica) = take_out(cx, log_key, ErrorCode::KafkaStorageError)
         {
-            self.closed[replica.dir].reopen(replica.topic_partition, replica.partition);
+            self.closed[replica.dir()].reopen(replica.topic_partition(), replica.into_partition());
         }
     }
 
@@ -491,11 +489,11 @@ impl LogManager {
     ) {
         cx.logs.touch(log_key);
         let replica = cx.logs.get_mut(log_key).expect("a log stays while it is rescued");
-        replica.state.set_rescue(false);
+        replica.set_rescue(false);
         let Some(flush) = flush else { return };
-        replica.partition.log.rescued(flush);
-        if flush.is_ok() && replica.partition.may_reopen() && !cx.metadata.stopping {
-            let dir = replica.dir;
+        replica.partition_mut().log.rescued(flush);
+        if flush.is_ok() && replica.partition().may_reopen() && !cx.metadata.stopping {
+            let dir = replica.dir();
             self.reopen(cx, log_key);
             self.open_next(cx, dir);
         }
@@ -504,8 +502,8 @@ impl LogManager {
     /// Handles a topic's deletion. Each of its logs is removed once it has no operation in flight.
     pub fn drop_topic(&mut self, cx: &mut Context<'_>, id: Uuid) {
         let Some(topic) = cx.metadata.topics.remove(id) else { return };
-        for dir in &mut cx.disk.dirs {
-            dir.fences.forget(id);
+        for dir in DirIndex::all(self.closed.len()) {
+            cx.logs.fences(dir).forget(id);
         }
         if let Some(counts) = cx.counters.apart.remove(&id) {
             cx.counters.gone.add(&counts);
@@ -581,10 +579,10 @@ impl LogManager {
             }
         };
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
-        replica.state.begin_removal();
+        replica.begin_removal();
         self.closed[dir].begin_removal(topic_partition, topic);
         let mut advanced = PartitionProgress::default();
-        replica.partition.fail(code, &mut advanced);
+        replica.partition_mut().fail(code, &mut advanced);
         cx.emit(ShardEvent::Advanced(log_key, advanced));
         cx.emit(ShardEvent::Resigned(log_key));
         cx.logs.touch(log_key);
@@ -592,14 +590,12 @@ impl LogManager {
 
     /// Removes a deleted log with nothing in flight.
     fn remove_log(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(replica) = cx.logs.remove(log_key) else { return };
-
-        cx.disk.handles.close_readers(log_key);
-        cx.counters.gone.add(&replica.counts);
-        if self.closed[replica.dir].is_withheld(replica.topic_partition) {
+        let Some(replica) = cx.store().remove(log_key) else { return };
+        cx.counters.gone.add(replica.counts());
+        if self.closed[replica.dir()].is_withheld(replica.topic_partition()) {
             LogManager::close_withheld(cx, replica)
         } else {
-            remove_dir(cx, replica.dir, &replica.partition.topic, replica.topic_partition)
+            remove_dir(cx, replica.dir(), &replica.partition().topic, replica.topic_partition())
         }
     }
 
@@ -623,8 +619,7 @@ impl LogManager {
                 let hint = self.closed[dir].hint(topic_partition).unwrap_or_default();
                 let end = PartitionEnd::unopened(&topic.name.name, index, hint);
                 let clean = hint.clean && self.closed[dir].is_withheld(topic_partition);
-                let needs_journal =
-                    cx.disk.dirs[dir].fences.stranded.contains_key(&topic_partition);
+                let needs_journal = cx.logs.is_stranded(dir, topic_partition);
                 Some(ClosedLog { topic_partition, end, clean, needs_journal, history: None })
             })
         });
@@ -648,9 +643,9 @@ impl LogManager {
 /// Has a helper thread write the records that a failed log has only in a journal.
 fn begin_rescue(cx: &mut Context<'_>, log_key: LogKey) {
     let replica = cx.logs.get_mut(log_key).expect("the log was just looked at");
-    replica.state.set_rescue(true);
-    let rescue = replica.partition.log.rescue();
-    let dir = replica.dir;
+    replica.set_rescue(true);
+    let rescue = replica.partition().log.rescue();
+    let dir = replica.dir();
     let mut disk = cx.shared.dirs.open[dir].blocking();
     let job = move || JobCompletion::Rescued(log_key, rescue.run(&mut disk));
     cx.spawn(dir, JobQueue::Unordered, job);
@@ -668,10 +663,8 @@ fn remove_dir(
     let deleted = Arc::clone(&log_dir.deleted);
     let mut disk = log_dir.blocking();
     // The replica may return to another directory, whose log does not need these entries.
-    let fence = cx.disk.dirs[dir]
-        .fences
-        .for_removal(topic_partition)
-        .filter(|_| cx.shared.dirs.are_several());
+    let fence =
+        cx.logs.fences(dir).for_removal(topic_partition).filter(|_| cx.shared.dirs.are_several());
     cx.spawn(dir, JobQueue::Ordered, move || {
         if let Some(Err(error)) = fence.map(|(fence, previous)| fence.write(&mut disk, previous)) {
             tracing::warn!(partition = name, %error, "a removed log's records stay in the journal");
@@ -718,7 +711,7 @@ fn fence(
     name: String,
     recovery_point: i64,
 ) -> impl FnOnce() -> Result<(), OpenError> + use<> {
-    let fences = &mut cx.disk.dirs[dir].fences;
+    let fences = cx.logs.fences(dir);
     let mut disk = cx.shared.dirs.open[dir].blocking();
     let fence = fences.next(topic_partition);
     let stranded = fences.stranded.get(&topic_partition).cloned();
@@ -738,9 +731,12 @@ fn fence(
 fn take_out(cx: &mut Context<'_>, log_key: LogKey, code: ErrorCode) -> Option<LocalReplica> {
     let mut replica = remove_from_table(cx, log_key, PartitionLocation::Opening)?;
     let mut advanced = PartitionProgress::default();
-    replica.partition.fail(code, &mut advanced);
+    replica.partition_mut().fail(code, &mut advanced);
     cx.emit(ShardEvent::Advanced(log_key, advanced));
-    cx.shared.dirs.assignments().set_closed(replica.topic_partition, replica.partition.extent());
+    cx.shared
+        .dirs
+        .assignments()
+        .set_closed(replica.topic_partition(), replica.partition().extent());
     Some(replica)
 }
 
@@ -750,10 +746,9 @@ fn remove_from_table(
     log_key: LogKey,
     location: PartitionLocation,
 ) -> Option<LocalReplica> {
-    let replica = cx.logs.remove(log_key)?;
-    cx.disk.handles.close_readers(log_key);
-    cx.counters.apart.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
-    cx.metadata.set_location(replica.topic_partition, location);
+    let replica = cx.store().remove(log_key)?;
+    cx.counters.apart.entry(replica.topic_partition().topic).or_default().add(replica.counts());
+    cx.metadata.set_location(replica.topic_partition(), location);
     Some(replica)
 }
 
@@ -761,13 +756,14 @@ fn remove_from_table(
 /// for one leader epoch: another leader may have written to its log between two of them.
 fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
     let Some(replica) = cx.logs.get_mut(log_key) else { return };
-    let topic_partition = replica.topic_partition;
-    let partition = &mut replica.partition;
+    let topic_partition = replica.topic_partition();
     let Some(metadata) = cx.metadata.image.partition(topic_partition.topic, topic_partition.index)
     else {
         return;
     };
-    replica.partition_epoch = metadata.partition_epoch;
+    replica.note_metadata(metadata);
+    let is_damaged = replica.is_damaged();
+    let partition = replica.partition_mut();
     let led = partition.is_leader();
     let mut advanced = PartitionProgress::default();
     let in_sync_before = 1 + partition.followers().iter().filter(|it| it.is_in_sync).count();
@@ -778,9 +774,8 @@ fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
         cx.counters.replication.isr_shrinks += u64::from(metadata.isr.len() < in_sync_before);
         cx.counters.replication.isr_expands += u64::from(metadata.isr.len() > in_sync_before);
     }
-    replica.portable.is_damaged &= metadata.leader == NO_LEADER;
     if metadata.leader == NO_LEADER && metadata.replicas.len() > 1 {
-        let log_end = partition.log_end(replica.portable.is_damaged);
+        let log_end = partition.log_end(is_damaged);
         cx.shared.cluster.post(MembershipMessage::LogEnd(log_end));
     }
     let is_tiered = partition.tier.is_some();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use ringlog_api::MetadataCache;
 use ringlog_dirs::blocking::partition_dir;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
@@ -49,8 +50,8 @@ impl DiskOutages {
         cx.shared.dirs.dir_of(topic_partition).is_some_and(|dir| free_bytes(dir) >= SPACE_BYTES_MIN)
     }
 
-    fn dir_of(&self, cx: &Context<'_>, topic_partition: TopicPartition) -> Option<String> {
-        cx.metadata
+    fn dir_of(&self, metadata: &MetadataCache, topic_partition: TopicPartition) -> Option<String> {
+        metadata
             .topics
             .with_id(topic_partition.topic)
             .map(|topic| partition_dir(&topic.name.name, topic_partition.index))
@@ -64,7 +65,7 @@ impl DiskOutages {
         cause: OfflineCause,
         error: &dyn Display,
     ) {
-        let Some(partition) = self.dir_of(cx, topic_partition) else { return };
+        let Some(partition) = self.dir_of(cx.metadata, topic_partition) else { return };
         self.partitions.insert(topic_partition, cx.reactor.now());
         let is_news = self.is_news(cause, cx.reactor.now());
         if cx.metadata.offline.cause(topic_partition.topic, topic_partition.index) == Some(cause) {
@@ -80,12 +81,12 @@ impl DiskOutages {
     }
 
     /// The directories of this shard's offline partitions, with the causes.
-    pub fn offline_partitions(&self, cx: &Context<'_>) -> Vec<(OfflineCause, String)> {
+    pub fn offline_partitions(&self, metadata: &MetadataCache) -> Vec<(OfflineCause, String)> {
         let named = |topic_partition: &TopicPartition| {
-            cx.metadata
+            metadata
                 .offline
                 .cause(topic_partition.topic, topic_partition.index)
-                .zip(self.dir_of(cx, *topic_partition))
+                .zip(self.dir_of(metadata, *topic_partition))
         };
         self.partitions.keys().filter_map(named).collect()
     }
@@ -106,7 +107,7 @@ impl DiskOutages {
         for (topic_partition, failed_at) in self.partitions.clone() {
             let is_over = match cx.metadata.location(topic_partition) {
                 Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
-                    let failure = cx.logs.get(log_key).and_then(|it| it.partition.log.failure());
+                    let failure = cx.logs.get(log_key).and_then(|it| it.partition().log.failure());
                     if let Some(&failure) = failure {
                         // A flush may have failed after the first error.
                         self.went_offline(

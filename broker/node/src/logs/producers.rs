@@ -7,16 +7,16 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use ringlog_budgets::account::MemoryCategory;
+use ringlog_budgets::turn::TurnTask;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::slab::LogKey;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
-use crate::context::turn_budget::TurnTask;
-use crate::context::{Context, TICK};
+use crate::context::{Context, LogStore, TICK};
 use crate::logs::checkpoint_choice::CheckpointChoice;
 use crate::logs::checkpoints::OffsetCheckpoints;
-use crate::memory::account::MemoryCategory;
 
 /// The most producer snapshots in progress at once. Each holds a copy of its log's producer state.
 const SNAPSHOTS_MAX: usize = 4;
@@ -60,7 +60,7 @@ impl ProducerStateMaintenance {
     /// Counts a log's producers after something was done with it.
     pub fn count_producers(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
-        let log = &mut replica.partition.log;
+        let log = &mut replica.partition_mut().log;
         let evicted = log.take_evicted_producers();
         if evicted > 0 {
             cx.counters.producers_evicted += evicted;
@@ -73,16 +73,14 @@ impl ProducerStateMaintenance {
                 &whom,
             );
         }
-        let count = log.producers().count();
-        let before = std::mem::replace(&mut replica.producers_counted, count);
-        cx.logs.producers_count = cx.logs.producers_count + count - before;
+        cx.logs.count_producers(log_key);
     }
 
     /// Remembers a log that is taking a producer snapshot, so that the snapshot continues in the
     /// next turn.
-    pub fn note_encoding(&mut self, cx: &Context<'_>, log_key: LogKey) {
+    pub fn note_encoding(&mut self, logs: &LogStore, log_key: LogKey) {
         let is_encoding =
-            cx.logs.get(log_key).is_some_and(|replica| replica.partition.log.is_taking_snapshot());
+            logs.get(log_key).is_some_and(|replica| replica.partition().log.is_taking_snapshot());
         if is_encoding && !self.encoding.contains(&log_key) {
             self.encoding.push(log_key);
         }
@@ -93,23 +91,23 @@ impl ProducerStateMaintenance {
     pub fn evict_producers(&mut self, cx: &mut Context<'_>) {
         let budget = cx.account.limit(MemoryCategory::Producers) / PRODUCER_BYTES;
         let mut before_round = usize::MAX;
-        while cx.logs.producers_count > budget {
+        while cx.logs.producers_count() > budget {
             let Some(log_key) = self.to_evict.pop_front() else {
-                if cx.logs.producers_count >= before_round {
+                if cx.logs.producers_count() >= before_round {
                     return;
                 }
-                before_round = cx.logs.producers_count;
+                before_round = cx.logs.producers_count();
                 let known = cx.logs.keys().filter(|log_key| {
-                    cx.logs.get(*log_key).is_some_and(|replica| replica.producers_counted > 0)
+                    cx.logs.get(*log_key).is_some_and(|replica| replica.producers_counted() > 0)
                 });
                 self.to_evict = known.collect();
                 continue;
             };
-            let mean = cx.logs.producers_count / cx.logs.len().max(1);
+            let mean = cx.logs.producers_count() / cx.logs.count().max(1);
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
-            let count = replica.producers_counted;
+            let count = replica.producers_counted();
             if count >= mean {
-                replica.partition.log.evict_producers(count.div_ceil(EVICTED_SHARE));
+                replica.partition_mut().log.evict_producers(count.div_ceil(EVICTED_SHARE));
             }
             self.count_producers(cx, log_key);
         }
@@ -120,7 +118,7 @@ impl ProducerStateMaintenance {
     fn begin_checkpoints(&mut self, cx: &mut Context<'_>) {
         self.due = cx.logs.keys().collect();
         let growth = |log_key| {
-            Some((log_key, cx.logs.get(log_key)?.partition.log.bytes_since_checkpoint()?))
+            Some((log_key, cx.logs.get(log_key)?.partition().log.bytes_since_checkpoint()?))
         };
         let grown = cx.logs.keys().filter_map(growth).collect();
         self.chosen = self.choice.next_round(cx.shared.config.shards, grown);
@@ -150,7 +148,7 @@ impl ProducerStateMaintenance {
     pub fn step(&mut self, cx: &mut Context<'_>) {
         let logs = &cx.logs;
         let is_encoding = |log_key: &LogKey| {
-            logs.get(*log_key).is_some_and(|replica| replica.partition.log.is_taking_snapshot())
+            logs.get(*log_key).is_some_and(|replica| replica.partition().log.is_taking_snapshot())
         };
         self.encoding.retain(is_encoding);
         for at in 0..self.encoding.len() {
@@ -163,7 +161,7 @@ impl ProducerStateMaintenance {
             && let Some(log_key) = self.due.pop_front()
         {
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
-            let log = &mut replica.partition.log;
+            let log = &mut replica.partition_mut().log;
             let is_through =
                 log.expire_producers(wall_time, cx.turn.units_left(TurnTask::ProducerExpiry));
             cx.turn.spend(TurnTask::ProducerExpiry, 1 + log.producers().count());

@@ -12,11 +12,11 @@ use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::process::ThreadInfo;
+use ringlog_store::LogSet;
 use ringlog_wire::ErrorCode;
 use rustc_hash::FxHashMap;
 
 use crate::context::Context;
-use crate::context::log_sets::LogSet;
 use crate::message::event::ShardEvent;
 
 /// Watches whether a shard's logs get their records onto the disk.
@@ -30,7 +30,7 @@ impl WriteProgressMonitor {
     /// Sends the membership thread a pulse.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let waiting = cx.logs.in_set(LogSet::NotDurable).into_iter().filter_map(|log_key| {
-            let log = &cx.logs.get(log_key)?.partition.log;
+            let log = &cx.logs.get(log_key)?.partition().log;
             // The errors of one log are no reason to give up the others.
             let may_have_error = log.is_failed() || log.awaits_checkpoint();
             (!may_have_error).then_some((log_key, log.durable_offset()))
@@ -39,8 +39,8 @@ impl WriteProgressMonitor {
         let stuck =
             self.waiting.iter().filter(|(log_key, durable)| before.get(log_key) == Some(durable));
         let stuck: BTreeSet<_> = stuck.map(|(log_key, _)| cx.logs.dir_of(*log_key)).collect();
-        let writes = DirIndex::enumerate(&mut cx.disk.dirs).map(|(dir, state)| {
-            if std::mem::take(&mut state.has_written) {
+        let writes = DirIndex::all(cx.shared.dirs.open.len()).map(|dir| {
+            if cx.logs.take_proof_of_life(dir) {
                 WriteProgress::Completed
             } else if stuck.contains(&dir) {
                 WriteProgress::Waiting
@@ -81,7 +81,7 @@ fn resign(cx: &mut Context<'_>, topic_partition: TopicPartition) {
         Some(PartitionLocation::Leader(log_key)) => {
             let Some(replica) = cx.logs.get_mut(log_key) else { return };
             let mut advanced = PartitionProgress::default();
-            replica.partition.fail(ErrorCode::NotLeaderOrFollower, &mut advanced);
+            replica.partition_mut().fail(ErrorCode::NotLeaderOrFollower, &mut advanced);
             cx.metadata.set_location(topic_partition, PartitionLocation::Follower(log_key));
             cx.emit(ShardEvent::Resigned(log_key));
             cx.emit(ShardEvent::Advanced(log_key, advanced));

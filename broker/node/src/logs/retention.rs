@@ -7,14 +7,14 @@
 use std::io;
 use std::path::PathBuf;
 
+use ringlog_budgets::turn::TurnTask;
 use ringlog_ids::DirIndex;
 use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
 use ringlog_storage::ExpiredSegments;
 
-use crate::context::Context;
-use crate::context::turn_budget::TurnTask;
+use crate::context::{Context, LogStore};
 use crate::message::JobCompletion;
 use crate::message::event::ShardEvent;
 
@@ -54,17 +54,17 @@ impl RetentionChecks {
     }
 
     /// When [`RetentionChecks::step`] has something to do.
-    pub fn next_due_ms(&self, cx: &Context<'_>) -> i64 {
+    pub fn next_due_ms(&self, logs: &LogStore) -> i64 {
         let check =
             if self.unchecked.is_empty() { self.next_check_ms } else { self.paused_until_ms };
-        let idle = cx.disk.dirs.iter().map(|it| &it.deleted_files).filter(|it| !it.is_removing);
-        idle.filter_map(|files| files.next_due_ms()).fold(check, i64::min)
+        logs.next_removal_ms().map_or(check, |removal| removal.min(check))
     }
 
     /// Once a turn: goes on with the check and with the removals.
     pub fn step(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.reactor.steady_ms();
-        let mut hurries = cx.disk.dirs.iter_mut().map(|it| it.deleted_files.take_hurry());
+        let mut hurries = DirIndex::all(cx.shared.dirs.open.len())
+            .map(|dir| cx.logs.deleted_files(dir).take_hurry());
         if self.unchecked.is_empty() && (hurries.any(|it| it) || self.next_check_ms <= now_ms) {
             self.unchecked = cx.logs.keys().collect();
             self.schedule_check(cx, "log.retention.check.interval.ms");
@@ -76,9 +76,9 @@ impl RetentionChecks {
             let pause_ms = (check_log(cx, log_key) * PAUSE_MS).min(PAUSE_MS_MAX);
             self.paused_until_ms = now_ms + pause_ms as i64;
         }
-        for dir in DirIndex::all(cx.disk.dirs.len()) {
-            let files = &mut cx.disk.dirs[dir].deleted_files;
-            if !files.is_removing
+        for dir in DirIndex::all(cx.shared.dirs.open.len()) {
+            let files = cx.logs.deleted_files(dir);
+            if !files.is_removing()
                 && let Some(paths) = files.take_due(now_ms)
             {
                 self.remove(cx, dir, paths);
@@ -90,10 +90,8 @@ impl RetentionChecks {
     /// space, whole files are removed at normal priority.
     fn remove(&mut self, cx: &mut Context<'_>, dir: DirIndex, mut paths: Vec<PathBuf>) {
         let interval_ms = cx.shared.config.defaults.number("log.retention.check.interval.ms");
-        let late_ms = cx.disk.dirs[dir]
-            .deleted_files
-            .next_due_ms()
-            .map(|due_ms| cx.reactor.steady_ms() - due_ms);
+        let late_ms =
+            cx.logs.deleted_files(dir).next_due_ms().map(|due_ms| cx.reactor.steady_ms() - due_ms);
         let is_urgent = late_ms > Some(interval_ms.max(OVERDUE_MS_MIN))
             || cx.shared.dirs.open[dir].space.is_full();
         let data = cx.shared.dirs.open[dir].data.clone();
@@ -114,7 +112,7 @@ impl RetentionChecks {
             }
             JobCompletion::FilesRemoved(dir, paths, Ok(()))
         };
-        cx.disk.dirs[dir].deleted_files.is_removing = true;
+        cx.logs.deleted_files(dir).set_removing(true);
         if is_urgent {
             cx.spawn(dir, JobQueue::Unordered, step)
         } else {
@@ -125,11 +123,12 @@ impl RetentionChecks {
     /// Queues the files that the log `log_key` has renamed to `.deleted`.
     pub fn after_commit(cx: &mut Context<'_>, log_key: LogKey) {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
-        let log = &mut replica.partition.log;
+        let log = &mut replica.partition_mut().log;
         let due_ms =
             cx.reactor.steady_ms().saturating_add(log.config().retention.file_delete_delay_ms);
         let paths = log.take_deleted_files();
-        cx.disk.dirs[replica.dir].deleted_files.schedule(paths, due_ms);
+        let dir = replica.dir();
+        cx.logs.deleted_files(dir).schedule(paths, due_ms);
     }
 
     /// A step of a removal has ended; `paths` are still there.
@@ -140,7 +139,7 @@ impl RetentionChecks {
         paths: Vec<PathBuf>,
         result: io::Result<()>,
     ) {
-        cx.disk.dirs[dir].deleted_files.is_removing = false;
+        cx.logs.deleted_files(dir).set_removing(false);
         let error = match result {
             Ok(()) if paths.is_empty() => return,
             Ok(()) => return self.remove(cx, dir, paths),
@@ -149,7 +148,7 @@ impl RetentionChecks {
         if cx.log_limiter.allow() {
             tracing::warn!(?paths, %error, "deleted files cannot be removed: retrying");
         }
-        cx.disk.dirs[dir].deleted_files.schedule(paths, cx.reactor.steady_ms() + RETRY_MS);
+        cx.logs.deleted_files(dir).schedule(paths, cx.reactor.steady_ms() + RETRY_MS);
     }
 }
 
@@ -159,9 +158,9 @@ fn check_log(cx: &mut Context<'_>, log_key: LogKey) -> u64 {
         return 0;
     };
     let mut advanced = PartitionProgress::default();
-    let expired = replica.partition.apply_retention(cx.reactor.wall_time(), &mut advanced);
+    let expired = replica.partition_mut().apply_retention(cx.reactor.wall_time(), &mut advanced);
     let Some(ExpiredSegments { by_size, by_time, bytes }) = expired else { return 0 };
-    let log = &replica.partition.log;
+    let log = &replica.partition().log;
     let partition = log.dir().display();
     let log_start = log.log_start_offset();
     tracing::info!(%partition, by_size, by_time, bytes, log_start, "segments have expired");

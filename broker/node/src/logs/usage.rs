@@ -39,7 +39,7 @@ impl UsageMeter {
             Some(span_ms) => self.report(cx, span_ms as u64),
             None => {}
         }
-        let counted = |log_key| Some((log_key, cx.logs.get(log_key)?.counts.bytes_in));
+        let counted = |log_key| Some((log_key, cx.logs.get(log_key)?.counts().bytes_in));
         self.bytes_in = cx.logs.keys().filter_map(counted).collect();
         self.began_ms = Some(now_ms);
     }
@@ -48,14 +48,14 @@ impl UsageMeter {
         let usage = |log_key: LogKey| {
             let replica = cx.logs.get(log_key)?;
             let before = self.bytes_in.get(&log_key).copied().unwrap_or(0);
-            let written = replica.counts.bytes_in.saturating_sub(before);
-            let is_wanted = cx.metadata.location(replica.topic_partition)
+            let written = replica.counts().bytes_in.saturating_sub(before);
+            let is_wanted = cx.metadata.location(replica.topic_partition())
                 == Some(PartitionLocation::Leader(log_key))
-                || is_being_added(cx, replica.topic_partition);
+                || is_being_added(cx, replica.topic_partition());
             is_wanted.then(|| PartitionUsage {
-                topic_id: replica.topic_partition.topic,
-                partition_index: replica.topic_partition.index,
-                bytes: replica.partition.log.size_bytes() as i64,
+                topic_id: replica.topic_partition().topic,
+                partition_index: replica.topic_partition().index,
+                bytes: replica.partition().log.size_bytes() as i64,
                 bytes_per_second: (written * 1000 / span_ms) as i64,
             })
         };
@@ -82,13 +82,13 @@ fn redirect_copy(cx: &Context<'_>) {
     }
     let logs = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
     let largest = logs
-        .filter(|it| rooms[it.dir] == 0 && is_being_added(cx, it.topic_partition))
-        .filter(|it| it.partition.log.size_bytes() < available)
-        .max_by_key(|it| it.partition.log.size_bytes());
+        .filter(|it| rooms[it.dir()] == 0 && is_being_added(cx, it.topic_partition()))
+        .filter(|it| it.partition().log.size_bytes() < available)
+        .max_by_key(|it| it.partition().log.size_bytes());
     let Some(replica) = largest else { return };
     let mut assignments = dirs.assignments();
     // The room does not count the bytes that another move has yet to copy.
     if assignments.all().all(|(_, it)| it.wanted == it.dir) {
-        assignments.request(replica.topic_partition, target);
+        assignments.request(replica.topic_partition(), target);
     }
 }

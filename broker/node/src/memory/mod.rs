@@ -1,8 +1,6 @@
-//! A shard's memory: its one [`account`], the buffers of its logs, and the rules that keep slow
-//! consumers and waiting producers from holding too much.
+//! The rules that keep slow consumers and waiting producers from holding too much of a shard's
+//! memory, and the loans between shards.
 
-pub mod account;
 pub mod congestion;
 pub mod loans;
-pub mod pool;
 pub mod readers;

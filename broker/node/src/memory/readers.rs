@@ -7,6 +7,7 @@
 
 use std::time::{Duration, Instant};
 
+use ringlog_budgets::account::{MemoryAccount, MemoryCategory, MemoryCharge};
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits;
@@ -14,8 +15,6 @@ use ringlog_metrics::waits::{ClientIdentity, WaitingRequests};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use rustc_hash::FxHashMap;
-
-use crate::memory::account::{MemoryAccount, MemoryCategory, MemoryCharge};
 
 /// A connection may always get this many bytes of records.
 const RESPONSE_BYTES_MIN: usize = 64 << 10;

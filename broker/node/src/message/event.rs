@@ -7,23 +7,23 @@ use std::time::{Duration, Instant};
 use ringlog_api::EncodedResponse;
 use ringlog_api::fetch::FetchedPartition;
 use ringlog_api::outcome::EnvelopedRequest;
-use ringlog_api::partitions::{Found, OffsetLookupResult};
+use ringlog_api::partitions::OffsetLookupResult;
 use ringlog_coordinators::TxnMarkers;
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::{ShareKey, StateRequest, StateResult};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::{
-    GroupCallKey, LogKey, OffsetLookupKey, PartitionCallKey, ProgressCallKey, ShareOffsetsKey,
-    SharePartitionKey, StateCallKey,
+    GroupCallKey, LogKey, PartitionCallKey, ProgressCallKey, ShareOffsetsKey, SharePartitionKey,
+    StateCallKey,
 };
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
+use ringlog_store::{ColdRead, CoordinatorIncarnation, StoreEvent};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::api::list_transactions::{Question, TransactionState};
 
-use crate::files::read::{ColdRead, CoordinatorIncarnation, ReadPurpose};
 use crate::message::CoordinatorCaller;
 
 /// A leader's request to a transaction coordinator to confirm that these partitions belong to the
@@ -147,25 +147,16 @@ pub enum ShardEvent {
     FindEnds(i32, EndOffsetLookup),
     /// An operation of the log with this key has failed.
     LogFailed(LogKey),
-    /// Asks the disk reader to read batches.
+    /// Asks the store to read batches.
     Read(ColdRead),
-    /// A read from the disk has ended. No slices mean that there was no memory for them.
-    ReadDone(ReadPurpose, Result<Vec<Slice>, ErrorCode>),
+    /// The store has something to tell.
+    Store(StoreEvent),
     /// Something concerns the share partitions.
     Share(ShareEvent),
-    /// A read of the log with this key has found a damaged batch at this offset. The read has
-    /// ended.
-    Damaged(LogKey, i64, ReadPurpose),
-    /// A read has found no records before the next segment, which begins at this offset.
-    Gap(ColdRead, i64),
     /// The log with this key may be damaged, and should be checked.
     Verify(LogKey),
     /// A damaged segment of the log with this key was repaired.
     Repaired(LogKey),
-    /// Asks for the next step of a timestamp search, if its client is still connected.
-    Search(ColdRead),
-    /// A search by time has ended, for entry `at` of that lookup.
-    SearchDone { request: OffsetLookupKey, at: usize, found: Found },
     /// This coordinator has decided a transaction.
     WriteMarkers(CoordinatorIncarnation, TxnMarkers),
     /// The coordinator with this key needs the internal topics of a streams group.
@@ -186,6 +177,12 @@ pub enum ShareEvent {
     DeadLettersWritten(SharePartitionKey, ErrorCode),
     /// The controller must create a dead-letter topic.
     CreateDeadLetterTopic(CreatableTopic),
+}
+
+impl From<StoreEvent> for ShardEvent {
+    fn from(event: StoreEvent) -> ShardEvent {
+        ShardEvent::Store(event)
+    }
 }
 
 impl From<ShareEvent> for ShardEvent {

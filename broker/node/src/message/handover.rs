@@ -1,18 +1,11 @@
 //! The messages that move a partition to another shard. `components/handover.rs` has their order.
 
 use std::sync::Arc;
-use std::time::Instant;
 
-use ringlog_ids::{DirIndex, ShardId};
+use ringlog_ids::ShardId;
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_partition::refused::ProducerOrder;
-use ringlog_partition::replica::Partition;
-use ringlog_partition::slab::LogKey;
-use ringlog_shard::fs::File;
-use ringlog_storage::FileId;
-use ringlog_storage::journal::JournalFences;
-
-use crate::memory::pool::LogMemory;
+use ringlog_store::PortableLog;
 
 /// One attempt to move a partition.
 #[derive(Clone, Copy, Debug)]
@@ -24,43 +17,9 @@ pub struct ShardMove {
     pub to: ShardId,
 }
 
-/// Tells an open log apart from all others of this process, on whichever shard it is. A log that is
-/// opened again gets another identity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogIdentity {
-    pub partition: TopicPartition,
-    /// A shard that has had the log, and the log's key there. Keys are not used twice.
-    pub origin: (ShardId, LogKey),
-}
-
-/// What a shard knows about a log, and what must still be known after a move to another shard.
-#[derive(Debug, Default)]
-pub struct PortableState {
-    /// Whether recovery has missed flushed records, and the partition has had no leader since.
-    pub is_damaged: bool,
-    /// When `flush.ms` demands the next flush, in milliseconds of the steady clock.
-    pub flush_due_ms: Option<i64>,
-    /// When the log was last read from the disk.
-    pub read_at: Option<Instant>,
-    /// The address for the answers of the bucket, from the log's first request on.
-    pub identity: Option<LogIdentity>,
-}
-
-/// All of a local replica that goes to another shard.
-pub struct PortableReplica {
-    pub partition: Partition<LogMemory>,
-    pub topic_partition: TopicPartition,
-    pub dir: DirIndex,
-    /// The handles of the open segments. The new shard counts them against its own limit.
-    pub files: Vec<(FileId, File)>,
-    pub portable: PortableState,
-}
-
-/// An open log between two shards. It has no chunk, and no operation in flight.
+/// All that goes from one shard to another with a partition.
 pub struct HandedLog {
-    pub replica: PortableReplica,
-    /// By log directory, because the log may have been in others.
-    pub fences: Vec<JournalFences>,
+    pub log: PortableLog,
     /// The batches that the old shard has refused, which no later batch may overtake.
     pub refusals: ProducerOrder,
 }

@@ -23,7 +23,6 @@ use ringlog_cluster::membership::handle::ClusterNotice;
 use ringlog_config::InvalidValue;
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_coordinators::txn;
-use ringlog_dirs::scheduler::IoTicket;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::placement::balance::{BalanceDecision, BalancePlanner};
@@ -46,22 +45,18 @@ use ringlog_partition::tier::{bucket, replica};
 use ringlog_partition::validate::ProduceError;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
-use ringlog_shard::fs::File;
 use ringlog_storage::cleaner::{CleanError, Cleaner, CleanerTraffic, SegmentSwap};
-use ringlog_storage::journal;
 use ringlog_storage::{
     AbortedTxnSearch, CopyError, DiskError, GapRefill, Log, LogCopy, OpenError, RecoveryReport,
     SegmentCheck, SegmentCheckResult, SegmentUpload, StoredBatches, TxnIndexReadPlan, UploadError,
     UploadPiece,
 };
+use ringlog_store::{CompletedJob, FetchEntry, LogIdentity, LogMemory, ReadQueue, StoreMessage};
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::link::{LeaderPush, LinkTerms, ReportEntry};
 
-use crate::files::handles::FileJob;
-use crate::files::read::{BlockingRead, ColdRead, FetchEntry, ReadQueue};
-use crate::files::segment_file::SegmentFile;
-use crate::memory::pool::LogMemory;
-use crate::message::handover::{HandoverMessage, LogIdentity};
+use crate::message::event::ShardEvent;
+use crate::message::handover::HandoverMessage;
 use crate::message::share::ShareMessage;
 
 /// A shard's reactor with our messages.
@@ -77,6 +72,16 @@ pub enum ShardMessage {
     Cluster(ClusterNotice),
     /// Someone asks for this shard's figures.
     Query(ShardQuery),
+}
+
+impl StoreMessage for ShardMessage {
+    type Event = ShardEvent;
+}
+
+impl From<CompletedJob> for ShardMessage {
+    fn from(job: CompletedJob) -> ShardMessage {
+        ShardMessage::Completed(Box::new(JobCompletion::Store(job)))
+    }
 }
 
 /// The recipient of a produce request's results.
@@ -364,7 +369,7 @@ pub enum JobCompletion {
     BalancePlanned(BalanceDecision, BalancePlanner),
     /// The file with the partitions' shards was written, or not.
     PlacementSaved(io::Result<()>),
-    /// The file at `path` was read, which has the TLS and the login of the mirror `name`.
+    /// The file was read that has the TLS and the login of the mirror `name`.
     MirrorSecurity {
         name: String,
         mirror: Box<ringlog_metadata::mirror::Mirror>,
@@ -372,26 +377,18 @@ pub enum JobCompletion {
     },
     /// The allocator has returned its free pages to the system.
     HeapTrimmed,
-    /// A file operation of a log has ended. If it created a segment, the result is the open file.
-    LogOp {
-        dir: DirIndex,
-        queue: ringlog_shard::JobQueue,
-        token: u64,
-        job: FileJob,
-        result: Result<Option<SegmentFile>, DiskError>,
-    },
+    /// A job of the store.
+    Store(CompletedJob),
     /// The result of [`ringlog_storage::UnstoredRecords::run`] for the log with this key.
     Rescued(LogKey, Result<Result<(), DiskError>, DiskError>),
-    /// A background job that has moved about `bytes`.
-    Background { ticket: IoTicket, bytes: u64, result: Box<JobCompletion> },
+    /// A background job: what the store's scheduler has to learn, and the job's own result.
+    Background(CompletedJob, Box<JobCompletion>),
     /// The check of the request under this key has ended, and it may be forwarded if that passed.
     Checked(ForwardKey, EnvelopedRequest, Result<(), InvalidValue>),
     /// A produced batch has been checked.
     BatchChecked(CheckedBatch),
     /// The batch of dead letters for a share partition, with the offsets of their records.
     DeadLetters(SharePartitionKey, Vec<u8>, Vec<i64>),
-    /// A step of a read from the disk.
-    Read(ColdRead, ReadQueue, BlockingRead),
     /// An index of aborted transactions was read for the log `log_key`.
     AbortedIndex {
         entry_ref: FetchEntry,
@@ -424,12 +421,6 @@ pub enum JobCompletion {
     Move(Box<MoveJob>),
     /// An attempt to close the log of a replica that has become tiered.
     LogClosed(DirIndex, TopicPartition, Result<(), DiskError>),
-    /// A job on a file of a journal, with the file that it has opened.
-    JournalFile(DirIndex, journal::JournalKind, journal::FileJob, io::Result<Option<File>>),
-    /// The write of a frame to the cached journal, with its token and its bytes.
-    JournalWritten(u64, io::Result<u32>),
-    /// The free space has been measured.
-    SpaceMeasured(DirIndex),
     /// An attempt to write the checkpoint files.
     CheckpointsWritten(DirIndex, io::Result<()>),
 }

@@ -30,17 +30,18 @@ pub struct SourceConnection {
 impl SourceConnection {
     /// A connection without an address.
     pub fn new() -> SourceConnection {
-        let resolver = AddressResolver::for_other_cluster(ListenerSecurity::default());
+        let resolver = AddressResolver::for_other_cluster();
         SourceConnection { link: OutgoingLink::as_client(mirror::CLIENT_ID), resolver }
     }
 
     /// Sets where the next connection goes, and how it logs in. A new address closes the present
     /// connection.
     pub fn aim(&mut self, cx: &mut Context<'_>, address: Address, security: &ListenerSecurity) {
-        if self.link.address() != Some(&address) || self.link.is_down() {
-            self.resolver = AddressResolver::for_other_cluster(security.clone());
+        if self.link.address() != Some(&address) {
+            self.resolver = AddressResolver::for_other_cluster();
             self.link.set_address(cx.reactor, Some(address));
         }
+        self.resolver.set_security(security.clone());
     }
 
     /// Closes the connection, and makes no other until [`SourceConnection::aim`] is called.

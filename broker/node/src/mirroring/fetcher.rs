@@ -12,7 +12,7 @@ use ringlog_metadata::cluster::throttle::ReplicationThrottle;
 use ringlog_metadata::{TopicPartition, by_topic};
 use ringlog_net::link::ResponseFrame;
 use ringlog_partition::mirror::{MirrorProblem, Question, TRUST_MS};
-use ringlog_partition::replica::session::FollowerSession;
+use ringlog_partition::replica::session::{ReplicaFetchSession, with_session};
 use ringlog_partition::replica::{FetchPosition, WRITE_WAIT_MAX};
 use ringlog_shard::CloseReason;
 use ringlog_wire::Uuid;
@@ -34,8 +34,6 @@ const FETCH_WAIT: Duration = Duration::from_millis(500);
 const RECHECK: Duration = Duration::from_millis(10);
 /// How often all partitions of the session learn that the source has no news for them.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest pause that the source's quota can demand, as in Kafka.
-const THROTTLE_MAX: Duration = Duration::from_secs(30);
 /// The limits of a response in bytes. A larger response would hold the shard up for several
 /// milliseconds.
 const RESPONSE_BYTES_MIN: usize = 16 << 10;
@@ -67,7 +65,7 @@ pub struct SourceFetcher {
     members: BTreeSet<TopicPartition>,
     /// Those of them whose question may differ from what the session has.
     due: BTreeSet<TopicPartition>,
-    session: FollowerSession,
+    session: ReplicaFetchSession,
     /// Whether the next fetch has to begin a new session.
     is_session_outdated: bool,
     /// Our topic ids by the name or the id under which the session knows the topics.
@@ -95,7 +93,7 @@ impl SourceFetcher {
             is_identified: false,
             members: BTreeSet::new(),
             due: BTreeSet::new(),
-            session: FollowerSession::default(),
+            session: ReplicaFetchSession::default(),
             is_session_outdated: false,
             own_ids: OwnTopicIds::default(),
             lookups: Vec::new(),
@@ -159,8 +157,9 @@ impl SourceFetcher {
         let steady_ms = cx.reactor.steady_ms();
         let is_throttled =
             limits.rate.is_some_and(|rate| limits.throttle.is_exceeded(steady_ms, rate));
-        let may_fetch =
-            !is_throttled && self.has_stored(cx, copied) && cx.reclaim_for_records(bytes_max);
+        let may_fetch = !is_throttled
+            && self.has_stored(cx, copied)
+            && cx.store().reclaim_for_records(bytes_max);
         if !may_fetch || !self.send(cx, copied, bytes_max) {
             self.recheck_at = Some(cx.reactor.now() + RECHECK);
         }
@@ -172,7 +171,7 @@ impl SourceFetcher {
             let oldest = &mut self.uncommitted[0];
             while oldest
                 .ends
-                .pop_if(|(partition, end)| copied.has_committed(cx, *partition, *end))
+                .pop_if(|(partition, end)| copied.has_committed(cx.logs, *partition, *end))
                 .is_some()
             {}
             if !oldest.ends.is_empty() && cx.reactor.now() < oldest.awaited_until {
@@ -237,7 +236,7 @@ impl SourceFetcher {
             max_bytes,
             ..Default::default()
         };
-        let mut request = self.session.request(request, changes, max_bytes);
+        let mut request = with_session(request, self.session.request(changes), max_bytes);
         if self.session.is_empty() {
             drop(self.session.reset());
             return false;
@@ -343,10 +342,6 @@ impl SourceFetcher {
             self.connection.link.abort(cx.reactor, None);
             self.connection.unreachable(&format!("its response to Fetch is invalid: {error}"))
         })?;
-        let throttle = Duration::from_millis(response.throttle_time_ms().max(0) as u64);
-        if !throttle.is_zero() {
-            self.connection.link.pause(now + throttle.min(THROTTLE_MAX));
-        }
         if !response.error_code().is_none() {
             // Usually the source has evicted the session. If the error lasts, it is reported.
             return Err(MirrorProblem::Refused(response.error_code()));
@@ -376,7 +371,7 @@ impl SourceFetcher {
             .push_back(UncommittedResponse { ends, awaited_until: now + WRITE_WAIT_MAX });
 
         // A throttled response leaves out all partitions, also those that have news.
-        if throttle.is_zero() && self.confirm_at.is_none_or(|at| at <= now) {
+        if response.throttle_time_ms() <= 0 && self.confirm_at.is_none_or(|at| at <= now) {
             self.confirm_at = Some(now + CONFIRMATION_INTERVAL);
             for topic_partition in self.members.difference(&self.due) {
                 copied.confirm(cx, *topic_partition, self.asked_at);

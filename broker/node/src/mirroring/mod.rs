@@ -19,6 +19,7 @@ mod source;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
 use ringlog_metadata::MetadataDelta;
 use ringlog_metadata::mirror::{Mirror, TopicPhase};
 use ringlog_net::resolver::ListenerSecurity;
@@ -29,7 +30,6 @@ use ringlog_wire::ErrorCode;
 
 use self::source::SourceCluster;
 use crate::context::Context;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
 
 /// The responses that a shard asks its sources for may together take 1/8 of its pool.
 const ASKED_SHARE: usize = 8;
@@ -48,11 +48,11 @@ pub struct Mirroring {
 impl Mirroring {
     /// Begins to copy a partition that this shard now leads, if it belongs to a mirror.
     pub fn elected(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(replica) = cx.logs.live(log_key).filter(|it| it.partition.rules.is_read_only)
+        let Some(replica) = cx.logs.live(log_key).filter(|it| it.partition().rules.is_read_only)
         else {
             return;
         };
-        let state = cx.metadata.image.mirror_topic(&replica.partition.topic.name);
+        let state = cx.metadata.image.mirror_topic(&replica.partition().topic.name);
         let Some(state) = state.filter(|state| state.phase != TopicPhase::Promoted) else { return };
         if !self.sources.contains_key(&state.mirror) {
             let Some(mirror) = cx.metadata.image.mirrors().remove(&state.mirror) else { return };

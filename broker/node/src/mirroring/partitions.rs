@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use ringlog_client_core::Leader;
 use ringlog_ids::WallTime;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::mirror::{MirrorTopic, PartitionReport};
@@ -15,14 +16,14 @@ use ringlog_partition::replica::{Partition, read_error};
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::{ReadError, ReadPlan};
+use ringlog_store::{
+    ColdRead, LogMemory, LogMoveStep, LogState, PoolMemory, ReadPurpose, within_a_read,
+};
 use ringlog_wire::api::fetch::PartitionDataView;
 use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::context::log_state::{LogMoveStep, LogState};
-use crate::context::{Context, work};
-use crate::files::read::{ColdRead, ReadPurpose, within_a_read};
-use crate::memory::pool::{LogMemory, PoolMemory};
+use crate::context::{Context, LogStore, work};
 use crate::message::event::ShardEvent;
 use crate::replication::charge_disk;
 
@@ -39,6 +40,13 @@ pub struct Route {
     pub fetcher: FetcherId,
     /// The leader epoch in the source, or -1 if the source names none.
     pub leader_epoch: i32,
+}
+
+impl Route {
+    /// The leader in the source.
+    pub fn leader(self) -> Leader {
+        Leader { id: self.fetcher.0, epoch: self.leader_epoch }
+    }
 }
 
 /// A topic of which this shard leads partitions.
@@ -79,8 +87,8 @@ fn copy_time(cx: &Context<'_>) -> CopyTime {
 
 impl CopiedPartition {
     /// The partition, unless the leadership for which this was made has ended.
-    fn leader<'a>(&self, cx: &'a Context<'_>) -> Option<&'a Partition<LogMemory>> {
-        let partition = &cx.logs.live(self.log_key)?.partition;
+    fn leader<'a>(&self, logs: &'a LogStore) -> Option<&'a Partition<LogMemory>> {
+        let partition = logs.live(self.log_key)?.partition();
         let is_same = partition.is_leader() && partition.leader_epoch == self.leader_epoch;
         (is_same && partition.rules.is_read_only).then_some(partition)
     }
@@ -88,8 +96,8 @@ impl CopiedPartition {
     /// Whether the log may be changed. One that changes its shard must first store what it has.
     fn may_change(&self, cx: &Context<'_>) -> bool {
         let changing_shard = LogState::Moving(LogMoveStep::ChangingShard);
-        self.leader(cx).is_some()
-            && cx.logs.get(self.log_key).is_some_and(|replica| replica.state != changing_shard)
+        self.leader(cx.logs).is_some()
+            && cx.logs.get(self.log_key).is_some_and(|replica| replica.state() != changing_shard)
             && !cx.metadata.stopping
     }
 
@@ -109,7 +117,7 @@ impl CopiedPartition {
         }
         let now = copy_time(cx);
         cx.logs.touch(self.log_key);
-        let partition = &mut cx.logs.get_mut(self.log_key)?.partition;
+        let partition = cx.logs.get_mut(self.log_key)?.partition_mut();
         let target = &mut CopyTarget { partition, topic, now };
         Some(step(&mut self.copier, target, &mut PoolMemory(cx.reactor.pool())))
     }
@@ -119,12 +127,12 @@ impl CopiedPartitions {
     /// Adds the leader `log_key`, or replaces the state of its earlier leadership.
     pub fn add(&mut self, cx: &Context<'_>, log_key: LogKey, state: MirrorTopic) {
         let replica = cx.logs.get(log_key).expect("it was just elected");
-        let partition = &replica.partition;
+        let partition = replica.partition();
         let source_id =
             state.source_id.as_ref().and_then(|id| id.parse().ok()).unwrap_or(Uuid::ZERO);
         let topic = CopiedTopic { name: partition.topic.name.to_string(), state, source_id };
-        self.topics.insert(replica.topic_partition.topic, topic);
-        self.unroute(replica.topic_partition, cx.reactor.now());
+        self.topics.insert(replica.topic_partition().topic, topic);
+        self.unroute(replica.topic_partition(), cx.reactor.now());
         let copied = CopiedPartition {
             log_key,
             leader_epoch: partition.leader_epoch,
@@ -134,15 +142,15 @@ impl CopiedPartitions {
             is_reading: false,
             logged: None,
         };
-        self.partitions.insert(replica.topic_partition, copied);
+        self.partitions.insert(replica.topic_partition(), copied);
     }
 
     /// Gives a partition a route. Its leader in the source may be another than before, even if the
     /// last route has ended without a problem, as at a pause.
-    pub fn route(&mut self, cx: &Context<'_>, topic_partition: TopicPartition, route: Route) {
+    pub fn route(&mut self, logs: &LogStore, topic_partition: TopicPartition, route: Route) {
         let Some(copied) = self.partitions.get_mut(&topic_partition) else { return };
         copied.route = Some(route);
-        if let Some(partition) = copied.leader(cx) {
+        if let Some(partition) = copied.leader(logs) {
             copied.copier.doubt(partition);
         }
     }
@@ -166,7 +174,7 @@ impl CopiedPartitions {
     ) {
         let Some(copied) = self.partitions.get_mut(&topic_partition) else { return };
         let steady_ms = cx.reactor.steady_ms();
-        if let Some(partition) = copied.leader(cx) {
+        if let Some(partition) = copied.leader(cx.logs) {
             copied.copier.failed(partition, steady_ms, problem);
         }
         let is_known = copied.copier.problem(steady_ms).is_some();
@@ -182,7 +190,7 @@ impl CopiedPartitions {
             return Question::Wait;
         }
         let log_key = copied.log_key;
-        let partition = copied.leader(cx).expect("it may be changed");
+        let partition = copied.leader(cx.logs).expect("it may be changed");
         let from = match copied.copier.question(partition, cx.reactor.steady_ms()) {
             Question::OwnBatch(offset) => offset,
             question => return question,
@@ -214,7 +222,7 @@ impl CopiedPartitions {
         slices: &Result<Vec<Slice>, ErrorCode>,
     ) {
         let Some(replica) = cx.logs.get(log_key) else { return };
-        let copied = self.partitions.get_mut(&replica.topic_partition);
+        let copied = self.partitions.get_mut(&replica.topic_partition());
         let Some(copied) = copied.filter(|copied| copied.log_key == log_key && copied.is_reading)
         else {
             return;
@@ -222,8 +230,8 @@ impl CopiedPartitions {
         copied.is_reading = false;
         match slices {
             Ok(slices) if slices.is_empty() => {}
-            Ok(slices) => copied.copier.own_batch(&replica.partition, first_header(slices)),
-            Err(code) => self.fail(cx, replica.topic_partition, unreadable(*code)),
+            Ok(slices) => copied.copier.own_batch(replica.partition(), first_header(slices)),
+            Err(code) => self.fail(cx, replica.topic_partition(), unreadable(*code)),
         }
     }
 
@@ -239,14 +247,14 @@ impl CopiedPartitions {
         let copied = self.partitions.get_mut(&topic_partition)?;
         let topic = &self.topics[&topic_partition.topic].state;
         let log_key = copied.log_key;
-        let end_before = copied.leader(cx)?.log.end_offset();
+        let end_before = copied.leader(cx.logs)?.log.end_offset();
         let bytes = answer.records.len();
         if bytes > 0 {
             if let Err(why) = charge_disk(cx, log_key, bytes as u64) {
                 self.fail(cx, topic_partition, MirrorProblem::NotStored(why.into()));
                 return None;
             }
-            cx.reclaim_for_records(bytes);
+            cx.store().reclaim_for_records(bytes);
             cx.logs.add_work(
                 log_key,
                 work::of_append(bytes, 0) + work::of_transfer(bytes as u64, false),
@@ -259,11 +267,11 @@ impl CopiedPartitions {
             self.fail(cx, topic_partition, problem);
         }
         let replica = cx.logs.get_mut(log_key)?;
-        let end = replica.partition.log.end_offset();
+        let end = replica.partition().log.end_offset();
         if end == end_before {
             return None;
         }
-        replica.counts.appended((end - end_before).min(bytes as i64) as u64, bytes);
+        replica.counts_mut().appended((end - end_before).min(bytes as i64) as u64, bytes);
         Some(end)
     }
 
@@ -275,7 +283,7 @@ impl CopiedPartitions {
         start: Result<i64, MirrorProblem>,
     ) {
         let Some(copied) = self.partitions.get_mut(&topic_partition) else { return };
-        let Some(partition) = copied.leader(cx) else { return };
+        let Some(partition) = copied.leader(cx.logs) else { return };
         if let Err(problem) = start.and_then(|start| copied.copier.found_start(partition, start)) {
             self.fail(cx, topic_partition, problem);
         }
@@ -289,7 +297,7 @@ impl CopiedPartitions {
         asked_at: WallTime,
     ) {
         if let Some(copied) = self.partitions.get_mut(&topic_partition)
-            && let Some(partition) = copied.leader(cx)
+            && let Some(partition) = copied.leader(cx.logs)
         {
             copied.copier.confirmed(partition, cx.reactor.steady_ms(), asked_at);
         }
@@ -298,27 +306,28 @@ impl CopiedPartitions {
     /// Whether a partition's records below `offset` are committed, or no longer this leader's.
     pub fn has_committed(
         &self,
-        cx: &Context<'_>,
+        logs: &LogStore,
         topic_partition: TopicPartition,
         offset: i64,
     ) -> bool {
-        let partition = self.partitions.get(&topic_partition).and_then(|copied| copied.leader(cx));
+        let partition =
+            self.partitions.get(&topic_partition).and_then(|copied| copied.leader(logs));
         partition.is_none_or(|partition| partition.high_watermark() >= offset)
     }
 
     /// Drops the partitions that this shard no longer copies, and reports on the others.
     pub fn tick(&mut self, cx: &mut Context<'_>, reports: &mut Vec<PartitionReport>) {
-        self.drop_ended(cx);
+        self.drop_ended(cx.logs);
         for (topic_partition, copied) in &mut self.partitions {
             let topic = &self.topics[&topic_partition.topic];
             if copied.copier.needs_maintenance(&topic.state) {
-                cx.reclaim_for_records(0);
+                cx.store().reclaim_for_records(0);
                 let aborted = copied.change(cx, &topic.state, |copier, target, memory| {
                     copier.maintain(target, memory)
                 });
                 log_aborted(topic, topic_partition.index, &aborted.unwrap_or_default());
             }
-            let partition = copied.leader(cx).expect("the others were dropped");
+            let partition = copied.leader(cx.logs).expect("the others were dropped");
             reports.push(copied.copier.report(partition, &topic.state, copy_time(cx)));
 
             let problem = copied.copier.problem(cx.reactor.steady_ms());
@@ -337,8 +346,8 @@ impl CopiedPartitions {
     }
 
     /// Drops the partitions that this shard no longer leads, or that were promoted or deleted.
-    pub fn drop_ended(&mut self, cx: &Context<'_>) {
-        let ended = self.partitions.extract_if(.., |_, copied| copied.leader(cx).is_none());
+    pub fn drop_ended(&mut self, logs: &LogStore) {
+        let ended = self.partitions.extract_if(.., |_, copied| copied.leader(logs).is_none());
         for (topic_partition, copied) in ended {
             self.unrouted.extend(copied.route.map(|route| (route.fetcher, topic_partition)));
         }

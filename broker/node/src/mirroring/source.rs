@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_client_core::{BrokerAddresses, Leader, advertised_address};
 use ringlog_metadata::cluster::throttle::ReplicationThrottle;
 use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::mirror::{Mirror, MirrorTopic, PartitionReport};
@@ -37,13 +38,6 @@ const KNOWN_BROKERS_MAX: usize = 16;
 /// The longest name that DNS allows, in bytes.
 const HOST_BYTES_MAX: usize = 253;
 
-/// A partition's leader in the source.
-struct SourceLeader {
-    id: i32,
-    epoch: i32,
-    address: Address,
-}
-
 pub struct SourceCluster {
     name: String,
     mirror: Mirror,
@@ -55,10 +49,8 @@ pub struct SourceCluster {
     throttle: Arc<ReplicationThrottle>,
     /// The connection for the metadata.
     metadata: SourceConnection,
-    /// The brokers of the last Metadata response.
-    known_brokers: Vec<Address>,
-    /// Selects the address of the next connection for the metadata.
-    attempt: usize,
+    /// Where that connection may go.
+    addresses: BrokerAddresses<Address>,
     /// When the last Metadata request was sent, and for which of this cluster's topics.
     asked: Option<(Instant, BTreeSet<ringlog_wire::Uuid>)>,
     refresh_at: Instant,
@@ -74,12 +66,11 @@ impl SourceCluster {
         SourceCluster {
             name: name.into(),
             security: mirror.source_config.is_none().then(|| Ok(ListenerSecurity::default())),
+            addresses: BrokerAddresses::new(mirror.source_addresses().unwrap_or_default()),
             mirror,
             read_security_at: Some(cx.reactor.now()),
             throttle: cx.shared.mirrors.throttle(name),
             metadata: SourceConnection::new(),
-            known_brokers: Vec::new(),
-            attempt: 0,
             asked: None,
             refresh_at: cx.reactor.now(),
             round_trip: Duration::MAX,
@@ -112,7 +103,7 @@ impl SourceCluster {
         mirror: Option<Mirror>,
         delta: &MetadataDelta,
     ) {
-        self.copied.drop_ended(cx);
+        self.copied.drop_ended(cx.logs);
         let mut changed = BTreeSet::new();
         for (id, topic) in &mut self.copied.topics {
             if delta.changed_configs().contains(&(RESOURCE_TOPIC, topic.name.clone()))
@@ -140,7 +131,8 @@ impl SourceCluster {
         }
         self.tell_fetchers();
         if must_reconnect {
-            self.known_brokers.clear();
+            self.addresses =
+                BrokerAddresses::new(self.mirror.source_addresses().unwrap_or_default());
             self.round_trip = Duration::MAX;
             self.disconnect_unused(cx, true);
         }
@@ -246,12 +238,10 @@ impl SourceCluster {
                 Some(Err(why)) => return Err(MirrorProblem::UnusableLogin(why.clone())),
                 Some(Ok(security)) => security,
             };
-            if self.metadata.link.is_down() {
-                let mut addresses = self.mirror.source_addresses().unwrap_or_default();
-                addresses.extend(self.known_brokers.iter().cloned());
-                if let Some(address) = addresses.get(self.attempt % addresses.len().max(1)) {
-                    self.metadata.aim(cx, address.clone(), security);
-                }
+            if self.metadata.link.is_down()
+                && let Some(address) = self.addresses.candidates().into_iter().next()
+            {
+                self.metadata.aim(cx, address, security);
             }
         }
         if self.metadata.poll(cx, is_due)? {
@@ -292,7 +282,7 @@ impl SourceCluster {
 
     /// Tells the partitions that wait for a route why they get none. The others go on.
     fn metadata_failed(&mut self, cx: &Context<'_>, problem: &MirrorProblem) {
-        self.attempt += 1;
+        self.addresses.failed();
         self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
         self.copied.retry_at = None;
         let waiting = self.copied.partitions.iter().filter(|(topic_partition, copied)| {
@@ -330,10 +320,9 @@ impl SourceCluster {
         self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
         let mut brokers = BTreeMap::new();
         for broker in response.brokers.iter().filter(|it| it.host.len() <= HOST_BYTES_MAX) {
-            let address = Address { host: broker.host.clone(), port: broker.port as u16 };
-            brokers.insert(broker.node_id, address);
+            brokers.insert(broker.node_id, advertised_address(&broker.host, broker.port));
         }
-        self.known_brokers = brokers.values().take(KNOWN_BROKERS_MAX).cloned().collect();
+        self.addresses.replace(brokers.clone().into_iter().take(KNOWN_BROKERS_MAX));
         let topics = BTreeMap::from_iter(response.topics.iter().map(|it| (it.name.as_deref(), it)));
 
         self.copied.retry_at = None;
@@ -350,7 +339,7 @@ impl SourceCluster {
             }
             let described = topics.get(&Some(topic.name.as_str())).copied();
             match find_leader(topic, topic_partition.index, described, &brokers) {
-                Ok(leader) => self.route(cx, topic_partition, leader),
+                Ok((leader, address)) => self.route(cx, topic_partition, leader, address),
                 Err(problem) => self.copied.fail(cx, topic_partition, problem),
             }
         }
@@ -360,17 +349,16 @@ impl SourceCluster {
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
-        leader: SourceLeader,
+        leader: Leader,
+        address: Address,
     ) {
         let Some(Ok(security)) = &self.security else {
             return self.copied.unroute(topic_partition, cx.reactor.now());
         };
         let fetcher = match self.copied.partitions[&topic_partition].route {
-            Some(route) if (route.fetcher.0, route.leader_epoch) == (leader.id, leader.epoch) => {
-                route.fetcher
-            }
+            Some(route) if route.leader() == leader => route.fetcher,
             // A broker with outdated metadata has answered.
-            Some(route) if route.leader_epoch > leader.epoch => return,
+            Some(route) if leader.is_older_than(route.leader()) => return,
             // The new leader has to show that it continues the copy.
             Some(_) => {
                 let problem = MirrorProblem::Refused(ErrorCode::NotLeaderOrFollower);
@@ -385,7 +373,7 @@ impl SourceCluster {
                 let ids = (0..count).map(|number| (leader.id, number));
                 let id = ids.min_by_key(load).expect("there is at least one");
                 self.copied.route(
-                    cx,
+                    cx.logs,
                     topic_partition,
                     Route { fetcher: id, leader_epoch: leader.epoch },
                 );
@@ -394,7 +382,7 @@ impl SourceCluster {
             }
         };
         let fetcher = self.fetchers.get_mut(&fetcher).expect("a fetcher with a partition stays");
-        fetcher.connection.aim(cx, leader.address, security);
+        fetcher.connection.aim(cx, address, security);
     }
 
     /// Handles the end of a connection.
@@ -419,13 +407,13 @@ impl SourceCluster {
     }
 }
 
-/// The leader of the partition `index` in the source's description of a topic.
+/// The leader of the partition `index` in the source's description of a topic, with its address.
 fn find_leader(
     topic: &CopiedTopic,
     index: i32,
     described: Option<&MetadataResponseTopic>,
     brokers: &BTreeMap<i32, Address>,
-) -> Result<SourceLeader, MirrorProblem> {
+) -> Result<(Leader, Address), MirrorProblem> {
     let described = described.ok_or(MirrorProblem::Deleted)?;
     if !described.error_code.is_none() {
         return Err(MirrorProblem::of_code(described.error_code));
@@ -442,9 +430,5 @@ fn find_leader(
     let partition = partition.ok_or(MirrorProblem::Deleted)?;
     let address = brokers.get(&partition.leader_id).filter(|_| partition.leader_id >= 0);
     let address = address.ok_or(MirrorProblem::Refused(ErrorCode::LeaderNotAvailable))?;
-    Ok(SourceLeader {
-        id: partition.leader_id,
-        epoch: partition.leader_epoch,
-        address: address.clone(),
-    })
+    Ok((Leader::of(partition), address.clone()))
 }

@@ -135,9 +135,9 @@ impl PeerBrokers {
     pub fn log_starts_saved(&mut self, cx: &mut Context<'_>, starts: Vec<(LogKey, i64)>) {
         for (log_key, log_start) in starts {
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
-            replica.partition.saved_log_start = log_start;
-            let topic_partition = replica.topic_partition;
-            let leader = replica.partition.followed();
+            replica.partition_mut().saved_log_start = log_start;
+            let topic_partition = replica.topic_partition();
+            let leader = replica.partition().followed();
             if let Some(follower) = leader.and_then(|id| self.followers.get_mut(&id)) {
                 follower.log_start_saved(cx, topic_partition);
             }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::{TopicPartition, by_topic};
 use ringlog_net::link::{OutgoingLink, backoff};
-use ringlog_partition::replica::session::FollowerSession;
+use ringlog_partition::replica::session::{ReplicaFetchSession, with_session};
 use ringlog_partition::replica::{FetchPosition, WRITE_WAIT_MAX};
 use ringlog_shard::buf::ReceiveChunk;
 use ringlog_wire::ErrorCode;
@@ -32,7 +32,7 @@ use crate::context::Context;
 /// The state of fetching from one leader.
 #[derive(Default)]
 pub struct ReplicaFetcher {
-    session: FollowerSession,
+    session: ReplicaFetchSession,
     /// Partitions that got OFFSET_OUT_OF_RANGE or have a [`FollowerRequest::LogStart`], each with
     /// its fetch position and the offset to look up on the leader (earliest or latest).
     lookups: BTreeMap<TopicPartition, (FetchPosition, i64)>,
@@ -107,7 +107,7 @@ impl ReplicaFetcher {
             max_bytes: window_bytes(cx),
             ..FetchRequest::of_replica(version, cx.shared.config.node_id, broker_epoch)
         };
-        let request = self.session.request(request, changes, partition_bytes_max(cx));
+        let request = with_session(request, self.session.request(changes), partition_bytes_max(cx));
         self.writing.clear();
         self.writes_until = None;
         if self.session.is_empty() {

@@ -15,12 +15,11 @@ use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, ReceiveChunk};
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::{AppendError, BLOCK_BYTES};
+use ringlog_store::{LogChunk, LogMemory, LogMoveStep, LogState, PoolMemory};
 use ringlog_wire::batch::BatchHeader;
 use rustc_hash::FxHashMap;
 
-use crate::context::log_state::{LogMoveStep, LogState};
 use crate::context::{Context, work};
-use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
 use crate::message::event::ShardEvent;
 
 /// After this many consecutive failures (about 3 seconds), a partition's error is logged. Fewer
@@ -94,7 +93,7 @@ pub fn throttled_rate(cx: &Context<'_>, topic_partition: TopicPartition) -> Opti
     let Some(PartitionLocation::Follower(log_key)) = cx.metadata.location(topic_partition) else {
         return None;
     };
-    let replica = &cx.logs.get(log_key).filter(|it| it.partition.is_catching_up())?.partition;
+    let replica = &cx.logs.get(log_key).filter(|it| it.partition().is_catching_up())?.partition();
     let node_id = cx.shared.config.node_id;
     let topic = &replica.topic.name;
     throttle::rate(
@@ -128,8 +127,8 @@ impl FollowedPartitions {
         };
         // A log that changes its shard must catch up with its own appends first.
         let replica = cx.logs.get(log_key)?;
-        let partition = &replica.partition;
-        let stays = replica.state != LogState::Moving(LogMoveStep::ChangingShard);
+        let partition = replica.partition();
+        let stays = replica.state() != LogState::Moving(LogMoveStep::ChangingShard);
         (stays && partition.followed() == Some(self.leader)).then_some((log_key, partition))
     }
 
@@ -142,7 +141,7 @@ impl FollowedPartitions {
     ) -> Option<R> {
         let (log_key, _) = self.replica(cx, topic_partition)?;
         cx.logs.touch(log_key);
-        Some(change(&mut cx.logs.get_mut(log_key)?.partition))
+        Some(change(cx.logs.get_mut(log_key)?.partition_mut()))
     }
 
     /// Whether the leader's records after `position` may be appended to a partition now.
@@ -295,7 +294,7 @@ impl FollowedPartitions {
         let end = start + bytes;
         if bytes < arrived.len() + DIRECT_RECEIVE_BYTES_MIN
             || end > CHUNK_BYTES_MAX
-            || !cx.reclaim_for_records(end)
+            || !cx.store().reclaim_for_records(end)
         {
             return None;
         }
@@ -352,16 +351,16 @@ impl FollowedPartitions {
 
 /// Charges `bytes` to the disk of a log, or says why that disk takes no records.
 pub fn charge_disk(cx: &mut Context<'_>, log_key: LogKey, bytes: u64) -> Result<(), &'static str> {
-    let replica = cx.logs.get(log_key).expect("the replica is open");
-    let log_dir = &cx.shared.dirs.open[replica.dir];
+    let (replica, account) = cx.logs.for_append(log_key).expect("the replica is open");
+    let topic_partition = replica.topic_partition();
+    let log_dir = &cx.shared.dirs.open[replica.dir()];
     if log_dir.is_down() {
         return Err("the disk hangs or fails");
     }
     // As on a leader, the coordinators write until the disk is really full.
-    if !names::is_internal(&replica.partition.topic.name) {
-        let account = &mut cx.disk.dirs[replica.dir].space;
+    if !names::is_internal(&replica.partition().topic.name) {
         if !account.admit(&log_dir.space, bytes) {
-            cx.emit(ShardEvent::NoSpaceToFollow(replica.topic_partition));
+            cx.emit(ShardEvent::NoSpaceToFollow(topic_partition));
             return Err("the disk is nearly full");
         }
         // An append that fails may still have taken some of the batches.
@@ -378,11 +377,11 @@ fn append(
 ) -> Result<FetchPosition, FollowerError> {
     let bytes = records.bytes().len();
     let wall_time = cx.reactor.wall_time();
-    cx.reclaim_for_records(bytes);
+    cx.store().reclaim_for_records(bytes);
     cx.logs.touch(log_key);
     let replica = cx.logs.get_mut(log_key).ok_or(FollowerError::Stale)?;
-    let topic_partition = replica.topic_partition;
-    let partition = &mut replica.partition;
+    let topic_partition = replica.topic_partition();
+    let partition = replica.partition_mut();
     let adoptable = match &records {
         ReplicatedRecords::Pooled(receive_chunk) => {
             partition.adoptable(wall_time, position, receive_chunk, receive_chunk.start())

@@ -81,12 +81,10 @@ impl FollowerSession {
         let Some(broker_epoch) = broker_epoch else { return };
         let link = &mut self.link;
         let followed = &mut self.followed;
-        if self.receiving.is_none()
-            && cluster.settings.pushes
-            && let Some(version) = link.version(&link::API)
+        if self.receiving.is_none() && cluster.settings.pushes && link.version(&link::API).is_some()
         {
             link.begin_streaming(cx.reactor.now(), cluster.settings.socket_timeout);
-            self.receiving = Some(PushConnection::new(version));
+            self.receiving = Some(PushConnection::default());
             cx.counters.replication.links += 1;
         }
         match &mut self.receiving {

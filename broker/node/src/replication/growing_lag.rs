@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_store::LogSet;
+
 use super::pushing::leader_throttle;
 use crate::context::Context;
-use crate::context::log_sets::LogSet;
 
 /// The milliseconds between two measurements.
 const INTERVAL_MS: i64 = 10_000;
@@ -35,7 +36,7 @@ pub struct GrowingLag {
 fn measure(cx: &mut Context<'_>) -> BTreeMap<i32, FollowerLag> {
     let mut by_follower = BTreeMap::<i32, FollowerLag>::new();
     for log_key in cx.logs.in_set(LogSet::UnderReplicated) {
-        let Some(partition) = cx.logs.get(log_key).map(|it| &it.partition) else { continue };
+        let Some(partition) = cx.logs.get(log_key).map(|it| it.partition()) else { continue };
         let is_running = |id| cx.metadata.image.brokers.get(&id).is_some_and(|it| it.is_active());
         for follower in
             partition.followers().iter().filter(|it| !it.is_in_sync && is_running(it.id))

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use ringlog_api::MetadataCache;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::throttle;
 use ringlog_metadata::cluster::throttle::{ReplicationThrottle, ThrottleSide};
@@ -14,6 +15,7 @@ use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::{LogCursor, ReadPlan};
+use ringlog_store::{ColdRead, LogMemory, ReadPurpose, within_a_read};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchRun;
 use ringlog_wire::link::{LeaderPush, ReportEntry, StreamAction, StreamId};
@@ -23,8 +25,6 @@ use super::links::ReplicationLinks;
 use super::receiving::keepalive_interval;
 use super::upkeep;
 use crate::context::{Context, work};
-use crate::files::read::{ColdRead, ReadPurpose, within_a_read};
-use crate::memory::pool::LogMemory;
 use crate::message::event::ShardEvent;
 use crate::message::{BusMessage, ForwardedReport, LinkMessage};
 use crate::tier::reads;
@@ -82,8 +82,11 @@ pub fn leader_throttle<'a>(
 }
 
 /// The key of a partition's open log, or the error that a Fetch request would get.
-fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
-    match cx.metadata.location(topic_partition) {
+fn log_key_of(
+    metadata: &MetadataCache,
+    topic_partition: TopicPartition,
+) -> Result<LogKey, ErrorCode> {
+    match metadata.location(topic_partition) {
         Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
             Ok(log_key)
         }
@@ -102,14 +105,14 @@ fn plan_read(
     bytes_max: usize,
     cursor: Option<LogCursor>,
 ) -> (i64, Result<ReadPlan<Slice>, ErrorCode>) {
-    let log = &cx.logs.get(log_key).expect("the log is open").partition.log;
+    let log = &cx.logs.get(log_key).expect("the log is open").partition().log;
     if let Some(slices) = cursor.and_then(|cursor| log.read_since(cursor, bytes_max)) {
         let bytes = slices.iter().map(|slice| slice.len()).sum();
         return (offsets.start, Ok(ReadPlan::Memory { slices, bytes }));
     }
     let plan = match reads::read(cx, log_key, offsets.clone(), bytes_max, true) {
         Ok(RemoteReadResult::Local(from)) => {
-            let log = &cx.logs.get(log_key).expect("the log is open").partition.log;
+            let log = &cx.logs.get(log_key).expect("the log is open").partition().log;
             let plan = log.read(from, offsets.end, bytes_max, true);
             return (from, plan.map(within_a_read).map_err(read_error));
         }
@@ -128,8 +131,11 @@ impl PushSender {
     /// Applies the part of a follower's report that concerns this shard.
     pub fn report(&mut self, cx: &mut Context<'_>, link: LinkId, report: ForwardedReport) {
         self.pusher.open(link, report.terms, report.shared);
-        let log_keys: Vec<_> =
-            report.entries.iter().map(|entry| log_key_of(cx, entry.stream.into())).collect();
+        let log_keys: Vec<_> = report
+            .entries
+            .iter()
+            .map(|entry| log_key_of(cx.metadata, entry.stream.into()))
+            .collect();
         for (index, ReportEntry { stream, action }) in report.entries.into_iter().enumerate() {
             cx.logs.prefetch_ahead(log_keys[index..].iter().map_while(|it| it.as_ref().ok()));
             let log_key = log_keys[index];
@@ -141,7 +147,7 @@ impl PushSender {
             }
             let replica = log_key.and_then(|log_key| {
                 let local_replica = cx.logs.live_mut(log_key);
-                Ok((log_key, &mut local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
+                Ok((log_key, local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition_mut()))
             });
             let broker = cx.metadata.image.brokers.get(&report.terms.node_id);
             let entry = ReportEntry { stream, action };
@@ -229,7 +235,7 @@ impl PushSender {
             if cx.metadata.stopping {
                 continue;
             }
-            let partition = cx.logs.live(log_key).map(|it| &it.partition);
+            let partition = cx.logs.live(log_key).map(|it| it.partition());
             let now_ms = cx.reactor.steady_ms();
             let step = self.pusher.step(now_ms, link, stream, partition, is_urgent);
             match step {
@@ -313,7 +319,7 @@ impl PushSender {
     ) {
         let read = slices.as_ref().map_err(|code| *code);
         let read = read.map(|slices| BatchRun::of(slices.iter().map(|slice| &slice[..])));
-        let partition = cx.logs.live_mut(log_key).map(|it| &mut it.partition);
+        let partition = cx.logs.live_mut(log_key).map(|it| it.partition_mut());
         match self.pusher.read_done(cx.reactor.steady_ms(), link, stream, partition, read) {
             Some(push @ LeaderPush::Records { bytes, .. }) => {
                 cx.counters.replication.bytes_out += u64::from(bytes);

@@ -10,6 +10,7 @@ use ringlog_partition::replica::receiver::PushReceiver;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::ReceiveChunk;
+use ringlog_store::prefetch::Appends;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchRun;
 use ringlog_wire::link::{
@@ -21,7 +22,6 @@ use super::followed::{
     window_bytes,
 };
 use crate::context::Context;
-use crate::context::prefetch::{self, Appends};
 
 /// Keepalives are sent every `replica.fetch.wait.max.ms`, but within these bounds.
 const KEEPALIVE_MIN: Duration = Duration::from_millis(10);
@@ -66,16 +66,9 @@ pub struct PushConnection {
     /// What has arrived of those records, unless they are received into a chunk.
     buffer: Vec<u8>,
     keepalive_at: Option<Instant>,
-    /// The version of [`link::API`] that both ends speak.
-    version: i16,
 }
 
 impl PushConnection {
-    /// A link on which both ends speak this `version` of [`link::API`].
-    pub fn new(version: i16) -> PushConnection {
-        PushConnection { version, ..PushConnection::default() }
-    }
-
     /// When the next keepalive is due.
     pub fn deadline(&self) -> Option<Instant> {
         self.keepalive_at
@@ -188,7 +181,7 @@ impl PushConnection {
                 appends.push((log_key, records));
             }
         }
-        prefetch::for_appends(cx.logs, &appends);
+        cx.logs.prefetch_for(&appends);
         pushes
     }
 
@@ -303,9 +296,12 @@ impl PushConnection {
         if let LeaderPush::Records { bytes: bytes @ 1.., headers_crc, wants_confirmation, .. } =
             push
         {
-            let wants_receipt = wants_confirmation && self.version >= link::RECEIPTS_VERSION;
-            self.arriving =
-                Some(ArrivingPush { stream, bytes: bytes as usize, headers_crc, wants_receipt });
+            self.arriving = Some(ArrivingPush {
+                stream,
+                bytes: bytes as usize,
+                headers_crc,
+                wants_receipt: wants_confirmation,
+            });
         }
         let topic_partition = TopicPartition::from(stream);
         if let LeaderPush::Refused { error_code, log_start, .. } = push

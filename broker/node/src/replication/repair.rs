@@ -21,12 +21,12 @@ use ringlog_shard::{CloseReason, ConnId, JobQueue};
 use ringlog_storage::{
     CHECK_STEP_BYTES, DiskError, GapRefill, Log, SegmentCheck, SegmentCheckResult,
 };
+use ringlog_store::LogMemory;
 use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use ringlog_wire::link::{self, FollowerReport, ReportEntry, StreamAction};
 
 use crate::context::Context;
 use crate::logs::gaps::{give_up, other_replicas};
-use crate::memory::pool::LogMemory;
 use crate::message::event::ShardEvent;
 use crate::message::{JobCompletion, RepairJob};
 
@@ -106,9 +106,9 @@ fn repairable<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Log<LogMem
     let replicas = &cx
         .metadata
         .image
-        .partition(replica.topic_partition.topic, replica.topic_partition.index)?
+        .partition(replica.topic_partition().topic, replica.topic_partition().index)?
         .replicas;
-    Some(&replica.partition.log).filter(|log| replicas.len() > 1 && !log.is_failed())
+    Some(&replica.partition().log).filter(|log| replicas.len() > 1 && !log.is_failed())
 }
 
 impl LogRepairs {
@@ -224,7 +224,7 @@ impl LogRepairs {
     pub fn unrepaired(&self, cx: &Context<'_>) -> Vec<String> {
         let failed = self.damaged.iter().filter(|(_, damage)| damage.has_failed);
         let logs = failed.filter_map(|(log_key, _)| cx.logs.get(*log_key));
-        logs.map(|replica| replica.partition.log.dir().display().to_string()).collect()
+        logs.map(|replica| replica.partition().log.dir().display().to_string()).collect()
     }
 
     /// When [`LogRepairs::poll`] has something to do even if nothing arrives.
@@ -290,10 +290,10 @@ impl LogRepairs {
         let failures = link.failures();
         if link.poll(cx.reactor, &cx.shared.cluster.resolver, true) {
             self.lookups = 0;
-            let TopicPartition { topic: topic_id, index } = replica.topic_partition;
+            let TopicPartition { topic: topic_id, index } = replica.topic_partition();
             if task.warns_others && link.version(&link::API).is_some() {
                 let entries = vec![ReportEntry {
-                    stream: replica.topic_partition.stream(0),
+                    stream: replica.topic_partition().stream(0),
                     action: StreamAction::Verify,
                 }];
                 let report = FollowerReport { entries, ..FollowerReport::default() };
@@ -302,7 +302,7 @@ impl LogRepairs {
             }
             let partitions = vec![FetchPartition {
                 partition: index,
-                fetch_offset: task.check.offset().max(replica.partition.log.log_start_offset()),
+                fetch_offset: task.check.offset().max(replica.partition().log.log_start_offset()),
                 partition_max_bytes: COPY_BYTES_MAX,
                 ..FetchPartition::default()
             }];
@@ -366,7 +366,7 @@ impl LogRepairs {
     fn refill(&mut self, cx: &mut Context<'_>, task: RepairTask, copies: Vec<FetchedBatches>) {
         let gap = task.check.offset()..task.check.end_offset();
         let others = other_replicas(cx, task.log_key);
-        let partition = &mut cx.logs.get_mut(task.log_key).expect("it is repairable").partition;
+        let partition = cx.logs.get_mut(task.log_key).expect("it is repairable").partition_mut();
         let start = gap.start.max(partition.log.log_start_offset());
         let kept_from = partition.followers().iter().map(|it| it.log_start).min().unwrap_or(0);
         let kept_from = kept_from.min(gap.end).min(partition.high_watermark());
@@ -422,8 +422,12 @@ impl LogRepairs {
     }
 
     fn refilled(&mut self, cx: &mut Context<'_>, task: RepairTask, refill: &GapRefill) {
-        let log =
-            &mut cx.logs.get_mut(task.log_key).expect("a log stays during its patch").partition.log;
+        let log = &mut cx
+            .logs
+            .get_mut(task.log_key)
+            .expect("a log stays during its patch")
+            .partition_mut()
+            .log;
         log.finish_refill(refill);
         cx.counters.replication.repairs += 1;
         let partition = log.dir().display();
@@ -449,8 +453,8 @@ impl LogRepairs {
         let (task, _) = self.running.take().expect("a job belongs to the running task");
         if let RepairJob::Patched(_) | RepairJob::Refilled(_) = job {
             let replica = cx.logs.get_mut(task.log_key).expect("a log stays during its patch");
-            replica.partition.log.end_patch(&mut check);
-            cx.disk.handles.close_readers(task.log_key);
+            replica.partition_mut().log.end_patch(&mut check);
+            cx.logs.close_readers(task.log_key);
             cx.logs.touch(task.log_key);
         }
         let task = RepairTask { check, ..task };
@@ -542,7 +546,7 @@ fn check(cx: &mut Context<'_>, task: &RepairTask) -> RepairStage {
 /// Starts to patch the segment with the first of `copies` that fits, if the log allows that now.
 fn patch(cx: &mut Context<'_>, task: &RepairTask, copies: Vec<FetchedBatches>) -> RepairStage {
     cx.logs.touch(task.log_key);
-    let log = cx.logs.get_mut(task.log_key).map(|replica| &mut replica.partition.log);
+    let log = cx.logs.get_mut(task.log_key).map(|replica| &mut replica.partition_mut().log);
     if !log.is_some_and(|log| log.begin_patch(&task.check)) {
         return RepairStage::Sealing { copies };
     }

@@ -6,9 +6,9 @@ use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::IsrChange;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
+use ringlog_store::LogSet;
 
 use crate::context::Context;
-use crate::context::log_sets::LogSet;
 use crate::logs::checkpoints::OffsetCheckpoints;
 
 /// The interval between checkpoints of high watermarks, in seconds: Kafka's
@@ -19,24 +19,24 @@ const CHECKPOINT_SECONDS: i64 = 5;
 /// Sends the proposal of the leader in `log_key` on its way, if it has a new one.
 pub fn propose_isr(cx: &mut Context<'_>, log_key: LogKey) {
     if let Some(replica) = cx.logs.get_mut(log_key)
-        && let Some(change) = replica.partition.take_isr_change()
+        && let Some(change) = replica.partition_mut().take_isr_change()
     {
         let in_sync =
-            replica.partition.followers().iter().filter(|it| it.is_in_sync).map(|it| it.id);
+            replica.partition().followers().iter().filter(|it| it.is_in_sync).map(|it| it.id);
         let lagging: Vec<_> =
             in_sync.filter(|id| change.followers.iter().all(|it| it.0 != *id)).collect();
         if !lagging.is_empty() && cx.log_limiter.allow() {
-            let partition = replica.partition.log.dir().display();
+            let partition = replica.partition().log.dir().display();
             tracing::warn!(%partition, ?lagging, "removing lagging followers from the ISR");
         }
-        cx.shared.cluster.post(MembershipMessage::ChangeIsr(replica.topic_partition, change));
+        cx.shared.cluster.post(MembershipMessage::ChangeIsr(replica.topic_partition(), change));
     }
 }
 
 /// Logs an error if a follower whose last record has `last_epoch` has diverged within the present
 /// leader epoch. That must never happen, because this leader has appended all records of its epoch.
 pub fn check_divergence(cx: &mut Context<'_>, log_key: LogKey, replica_id: i32, last_epoch: i32) {
-    if let Some(partition) = cx.logs.get(log_key).map(|replica| &replica.partition)
+    if let Some(partition) = cx.logs.get(log_key).map(|replica| replica.partition())
         && last_epoch == partition.leader_epoch
         && cx.log_limiter.allow()
     {
@@ -61,7 +61,7 @@ pub fn isr_change_refused(
     if let Some(PartitionLocation::Leader(log_key)) = cx.metadata.location(topic_partition)
         && let Some(replica) = cx.logs.get_mut(log_key)
     {
-        replica.partition.isr_change_refused(change);
+        replica.partition_mut().isr_change_refused(change);
         cx.logs.touch(log_key);
     }
 }
@@ -79,8 +79,11 @@ impl LagChecks {
         let now_ms = cx.reactor.steady_ms();
         for log_key in cx.logs.in_set(LogSet::AwaitingFollowers) {
             let Some(replica) = cx.logs.live_mut(log_key) else { continue };
-            replica.partition.note_skipped_check(self.checked_ms);
-            if replica.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
+            replica.partition_mut().note_skipped_check(self.checked_ms);
+            if replica
+                .partition_mut()
+                .check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max)
+            {
                 cx.logs.touch(log_key);
             }
         }

@@ -49,6 +49,7 @@ use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::ReadPlan;
+use ringlog_store::{ColdRead, FetchEntry, ReadPurpose, within_a_read};
 use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -58,16 +59,14 @@ use self::long_reads::{LongRead, LongReadProgress};
 use self::response::{bytes_per_shard, count_fetched};
 pub use self::state::PASS_WAIT_MIN;
 use self::state::{BACKOFF, FetchDecision, FetchMachine, FetchQueues};
-use crate::context::logs::LocalReplica;
-use crate::context::{Context, work};
-use crate::files::read::{ColdRead, FetchEntry, ReadPurpose, within_a_read};
-use crate::memory::account::MemoryCharge;
+use crate::context::{Context, LogStore, work};
 use crate::message::event::ShardEvent;
 use crate::message::{BusMessage, FetchPart};
 use crate::replication::pushing::leader_throttle;
 use crate::requests::PARTS_WAIT_MAX;
 use crate::tier::reads;
 use crate::tier::reads::{RemoteReadObstacle, RemoteReadResult};
+use ringlog_budgets::account::MemoryCharge;
 
 /// The upper limit on a fetch's `max_wait_ms`. Longer waits are shortened to this.
 pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
@@ -479,7 +478,8 @@ impl PendingFetches {
             FetchSessionMode::Sessionless | FetchSessionMode::New { .. } => None,
         };
         // A session's active partitions change while its fetch waits, so each pass asks anew.
-        let fetches = session.map(|session| self.session_fetches(cx, session).unwrap_or_default());
+        let fetches =
+            session.map(|session| self.session_fetches(cx.metadata, session).unwrap_or_default());
         let Some(pending) = self.pending.get_mut(key) else { return };
         if let Some(fetches) = fetches {
             (pending.topics, pending.fetches) = fetches;
@@ -657,7 +657,7 @@ impl PendingFetches {
             return (result, None);
         };
         let throttle = match requester {
-            FetchRequester::Follower(id, _) => leader_throttle(cx, &replica.partition, id),
+            FetchRequester::Follower(id, _) => leader_throttle(cx, replica.partition(), id),
             _ => None,
         };
         if throttle
@@ -670,7 +670,7 @@ impl PendingFetches {
             Ok(RemoteReadResult::Local(from)) => {
                 result.tiered = RecordTier::Local(from);
                 let replica = cx.logs.get(log_key).expect("it was just admitted");
-                replica.partition.read(from, isolation, bytes_max, min_one)
+                replica.partition().read(from, isolation, bytes_max, min_one)
             }
             Ok(RemoteReadResult::Records(slices, aborted)) => {
                 result.tiered = RecordTier::Bucket;
@@ -687,7 +687,7 @@ impl PendingFetches {
             Ok(ReadPlan::Empty) => (0, None),
             Ok(ReadPlan::Memory { slices, .. }) => {
                 result.slices = slices;
-                let next = self.add_aborted(cx, fetch, location, isolation, &mut result);
+                let next = self.add_aborted(cx.logs, fetch, location, isolation, &mut result);
                 (result.bytes(), next.map(PendingDiskRead::Aborted))
             }
             Ok(plan) => (bytes_at_most(&plan, bytes_max), Some(PendingDiskRead::Records(plan))),
@@ -774,7 +774,7 @@ impl PendingFetches {
             FetchDecision::Watch => match pending.session_mode {
                 FetchSessionMode::Session(session) => self.watch_session(cx, key, session),
                 FetchSessionMode::Sessionless | FetchSessionMode::New { .. } => self.watch_all(
-                    cx,
+                    cx.logs,
                     key,
                     FetchWatcher { shard: cx.metadata.shard, request: key },
                     true,
@@ -787,18 +787,25 @@ impl PendingFetches {
     }
 
     /// What [`FetchedPartition::marks`] would be now. If they differ, a new read would find more.
-    fn marks(&self, cx: &Context<'_>, log_key: LogKey) -> Option<(i64, i64, i64, i32, u32)> {
-        let LocalReplica { partition, partition_epoch, .. } = cx.logs.get(log_key)?;
+    fn marks(&self, logs: &LogStore, log_key: LogKey) -> Option<(i64, i64, i64, i32, u32)> {
+        let replica = logs.get(log_key)?;
+        let partition = replica.partition();
         let log_start = partition.log.log_start_offset();
         let durable = partition.log.durable_offset();
         let high_watermark = partition.high_watermark();
-        Some((high_watermark, log_start, durable, *partition_epoch, partition.bucket_wakes()))
+        Some((
+            high_watermark,
+            log_start,
+            durable,
+            replica.partition_epoch(),
+            partition.bucket_wakes(),
+        ))
     }
 
     /// Begins or ends watching the partitions of fetch `key` that are here.
     fn watch_all(
         &mut self,
-        cx: &mut Context<'_>,
+        logs: &mut LogStore,
         key: FetchKey,
         watcher: FetchWatcher,
         begin: bool,
@@ -806,11 +813,11 @@ impl PendingFetches {
         let Some(pending) = self.pending.get(key) else { return };
         for (_, location) in &pending.fetches {
             let Some(log_key) = local_log(*location) else { continue };
-            let Some(replica) = cx.logs.get_mut(log_key) else { continue };
+            let Some(replica) = logs.get_mut(log_key) else { continue };
             if begin {
-                replica.partition.watch(watcher)
+                replica.partition_mut().watch(watcher)
             } else {
-                replica.partition.unwatch(watcher)
+                replica.partition_mut().unwatch(watcher)
             }
         }
     }
@@ -855,7 +862,12 @@ impl PendingFetches {
         self.bucket_readers.remove(&conn);
         let Some(key) = self.by_connection.remove(&conn) else { return };
         self.leave_session(key);
-        self.watch_all(cx, key, FetchWatcher { shard: cx.metadata.shard, request: key }, false);
+        self.watch_all(
+            cx.logs,
+            key,
+            FetchWatcher { shard: cx.metadata.shard, request: key },
+            false,
+        );
         self.remove(key);
     }
 
@@ -872,7 +884,12 @@ impl PendingFetches {
                 return;
             }
         }
-        self.watch_all(cx, key, FetchWatcher { shard: cx.metadata.shard, request: key }, false);
+        self.watch_all(
+            cx.logs,
+            key,
+            FetchWatcher { shard: cx.metadata.shard, request: key },
+            false,
+        );
         let Some(mut pending) = self.remove(key) else { return };
         let results = std::mem::take(&mut pending.results);
         self.by_connection.remove(&to.conn);
@@ -951,14 +968,14 @@ impl PendingFetches {
         for ((fetch, location), result) in pending.fetches.iter().zip(&pending.results) {
             if let Some(log_key) = local_log(*location)
                 && result.high_watermark >= 0
-                && self.marks(cx, log_key) != Some(result.marks())
+                && self.marks(cx.logs, log_key) != Some(result.marks())
             {
                 moved.push(fetch.session_index);
             }
         }
         match session {
-            None => self.watch_all(cx, key, FetchWatcher { shard, request }, true),
-            Some(session) => self.watch_partitions(cx, key, shard, session),
+            None => self.watch_all(cx.logs, key, FetchWatcher { shard, request }, true),
+            Some(session) => self.watch_partitions(cx.logs, key, shard, session),
         }
         let Some(PendingFetch { results, machine, .. }) = self.remove(key) else { return };
         let lacks_memory = machine.pass().is_some_and(|pass| pass.lacks_memory);
@@ -976,7 +993,7 @@ impl PendingFetches {
     /// here.
     fn watch_partitions(
         &mut self,
-        cx: &mut Context<'_>,
+        logs: &mut LogStore,
         key: FetchKey,
         shard: ShardId,
         session: SessionKey,
@@ -984,9 +1001,9 @@ impl PendingFetches {
         let Some(pending) = self.pending.get(key) else { return };
         for (fetch, location) in &pending.fetches {
             let Some(log_key) = local_log(*location) else { continue };
-            let Some(replica) = cx.logs.get_mut(log_key) else { continue };
+            let Some(replica) = logs.get_mut(log_key) else { continue };
             let watcher = SessionWatcher { shard, session, session_index: fetch.session_index };
-            replica.partition.watch_session(watcher);
+            replica.partition_mut().watch_session(watcher);
         }
     }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::pieces::{ListLayout, PIECE, RequestSplitter, ResponseJoiner};
 use ringlog_api::{EncodedResponse, Request, ResponseTarget};
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
@@ -19,7 +20,6 @@ use ringlog_shard::buf::Slice;
 use ringlog_wire::DecodeError;
 
 use crate::context::Context;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
 
 /// A response of up to this many bytes need not wait for those of other requests.
 const SMALL_BYTES_MAX: usize = 1 << 20;

@@ -14,16 +14,15 @@ use ringlog_partition::slab::{LogKey, OffsetLookupKey, ShareOffsetsKey, SharePar
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_storage::ReadPlan;
+use ringlog_store::{ColdRead, ReadPurpose, StoreEvent};
 use ringlog_wire::api::list_offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, MAX_TIMESTAMP};
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
 
-use crate::context::Context;
 use crate::context::outbox::Responder;
-use crate::disk::reader::DiskReader;
-use crate::files::read::{ColdRead, ReadPurpose};
+use crate::context::{Context, LogStore};
 use crate::message::BusMessage;
-use crate::message::event::{EndOffsetLookup, ShardEvent, ShareEvent};
+use crate::message::event::{EndOffsetLookup, ShareEvent};
 use crate::requests::{PARTS_WAIT_MAX, opening};
 use crate::tier::reads;
 use crate::tier::reads::{RemoteReadObstacle, TimestampSearchStep};
@@ -154,7 +153,7 @@ impl OffsetLookups {
         self.resume_postponed(cx);
         // This ends the searches whose request or log is gone.
         for read in std::mem::take(&mut self.waiting).into_values().flatten() {
-            cx.emit(ShardEvent::Search(read));
+            cx.emit(StoreEvent::Search(read));
         }
     }
 
@@ -164,7 +163,8 @@ impl OffsetLookups {
         for mut request in std::mem::take(&mut self.postponed) {
             let is_own = !matches!(request.origin, OffsetLookupOrigin::Shard(..));
             for (lookup, location) in request.lookups.iter().zip(&mut request.locations) {
-                if !(is_own && opening::follow_move(cx, lookup.topic_partition, location)) {
+                if !(is_own && opening::follow_move(cx.metadata, lookup.topic_partition, location))
+                {
                     opening::refresh_location(cx, lookup.topic_partition, location);
                 }
             }
@@ -210,7 +210,7 @@ impl OffsetLookups {
                     match self.offset_here(cx, lookup, log_key) {
                         Ok(Ok(found)) => results[at] = OffsetLookupResult::of(lookup, found),
                         Ok(Err(search)) => {
-                            if lookup.timestamp >= 0 && hides_committed(cx, lookup, log_key) {
+                            if lookup.timestamp >= 0 && hides_committed(cx.logs, lookup, log_key) {
                                 if_not_found[at] = ErrorCode::OffsetNotAvailable;
                             }
                             searches.push((at, log_key, search));
@@ -246,7 +246,7 @@ impl OffsetLookups {
         }
         for (at, log_key, (target, from, upto)) in searches {
             let purpose = ReadPurpose::Offsets { request: key, at, target, from, upto };
-            cx.emit(ShardEvent::Search(ColdRead { log_key, purpose, plan: ReadPlan::Empty }));
+            cx.emit(StoreEvent::Search(ColdRead { log_key, purpose, plan: ReadPlan::Empty }));
         }
     }
 
@@ -260,11 +260,11 @@ impl OffsetLookups {
         log_key: LogKey,
     ) -> Result<Result<Found, (i64, i64, i64)>, ErrorCode> {
         let replica = cx.logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let partition = &replica.partition;
+        let partition = replica.partition();
         let leads = match partition.check_epoch(lookup.leader_epoch) {
             // A stalled broker resigns before its partitions learn of the new leader.
             Ok(()) => {
-                cx.metadata.location(replica.topic_partition)
+                cx.metadata.location(replica.topic_partition())
                     != Some(PartitionLocation::Follower(log_key))
             }
             Err(ErrorCode::NotLeaderOrFollower) => false,
@@ -274,7 +274,7 @@ impl OffsetLookups {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         if [LATEST, MAX_TIMESTAMP].contains(&lookup.timestamp)
-            && hides_committed(cx, lookup, log_key)
+            && hides_committed(cx.logs, lookup, log_key)
         {
             return Err(ErrorCode::OffsetNotAvailable);
         }
@@ -282,17 +282,17 @@ impl OffsetLookups {
         let local_start = partition.log.local_start_offset();
         let high = partition.readable_offset(lookup.isolation);
         Ok(match lookup.timestamp {
-            LATEST if !leads => Ok(log_end(cx, log_key)),
+            LATEST if !leads => Ok(log_end(cx.logs, log_key)),
             LATEST => Ok(Some((high, -1, partition.leader_epoch))),
-            EARLIEST => Ok(with_epoch(cx, log_key, start)),
-            EARLIEST_LOCAL => Ok(with_epoch(cx, log_key, local_start)),
+            EARLIEST => Ok(with_epoch(cx.logs, log_key, start)),
+            EARLIEST_LOCAL => Ok(with_epoch(cx.logs, log_key, local_start)),
             target => Err((target, start, high)),
         })
     }
 
     /// Takes the next step of a search: in the bucket's part of the log, or else on the disk. Each
     /// step decides that anew, because local segments may be deleted at any time.
-    pub fn search(&mut self, cx: &mut Context<'_>, disk: &mut DiskReader, mut read: ColdRead) {
+    pub fn search(&mut self, cx: &mut Context<'_>, mut read: ColdRead) {
         let ReadPurpose::Offsets { request, at, target, from, .. } = &mut read.purpose else {
             return;
         };
@@ -301,14 +301,14 @@ impl OffsetLookups {
         let found = match reads::search(cx, read.log_key, *target, *from) {
             Ok(TimestampSearchStep::Batch(timestamp, batch)) => {
                 *target = timestamp;
-                return disk.search_batch(cx, read, batch);
+                return cx.store().search_batch(read, batch);
             }
             Ok(TimestampSearchStep::Local(timestamp)) => {
                 *target = timestamp;
-                return disk.search(cx, read);
+                return cx.store().search(read);
             }
             Ok(TimestampSearchStep::Offset(offset)) => {
-                Ok(offset.and_then(|it| with_epoch(cx, read.log_key, it)))
+                Ok(offset.and_then(|it| with_epoch(cx.logs, read.log_key, it)))
             }
             Err(RemoteReadObstacle::Loading) => {
                 return self.waiting.entry(read.log_key).or_default().push(read);
@@ -323,7 +323,7 @@ impl OffsetLookups {
     /// Continues the searches that wait for the bucket, in the log `log_key`.
     pub fn resume_searches(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         for read in self.waiting.remove(&log_key).unwrap_or_default() {
-            cx.emit(ShardEvent::Search(read));
+            cx.emit(StoreEvent::Search(read));
         }
     }
 
@@ -438,8 +438,8 @@ impl OffsetLookups {
 }
 
 /// An offset of a log, with its leader epoch.
-fn with_epoch(cx: &Context<'_>, log_key: LogKey, offset: i64) -> Found {
-    let partition = &cx.logs.get(log_key)?.partition;
+fn with_epoch(logs: &LogStore, log_key: LogKey, offset: i64) -> Found {
+    let partition = logs.get(log_key)?.partition();
     let epoch = match partition.log.epochs().epoch_for_offset(offset) {
         // The present epoch begins at the end of the log, with or without a record.
         None if offset == partition.log.end_offset() => partition.leader_epoch,
@@ -449,14 +449,14 @@ fn with_epoch(cx: &Context<'_>, log_key: LogKey, offset: i64) -> Found {
 }
 
 /// The end of a log, with the leader epoch of its last record.
-fn log_end(cx: &Context<'_>, log_key: LogKey) -> Found {
-    let log = &cx.logs.get(log_key)?.partition.log;
+fn log_end(logs: &LogStore, log_key: LogKey) -> Found {
+    let log = &logs.get(log_key)?.partition().log;
     let end = log.end_offset();
     Some((end, -1, log.epochs().epoch_for_offset(end - 1).unwrap_or(-1)))
 }
 
 /// Whether a client may have seen more records at the previous leader than it can here (KIP-207).
-fn hides_committed(cx: &Context<'_>, lookup: &OffsetLookup, log_key: LogKey) -> bool {
+fn hides_committed(logs: &LogStore, lookup: &OffsetLookup, log_key: LogKey) -> bool {
     lookup.isolation != IsolationLevel::Replica
-        && cx.logs.get(log_key).is_some_and(|it| it.partition.is_high_watermark_stale())
+        && logs.get(log_key).is_some_and(|it| it.partition().is_high_watermark_stale())
 }

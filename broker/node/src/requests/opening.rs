@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use ringlog_api::MetadataCache;
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::ReplicaRole;
 use ringlog_partition::topics::PartitionLocation;
@@ -43,11 +44,11 @@ pub fn refresh_location(
 /// Brings the `location` of a partition up to date that has changed its shard. Says whether it has,
 /// or is about to. Only the shard that has received a request may send it to another one.
 pub fn follow_move(
-    cx: &Context<'_>,
+    metadata: &MetadataCache,
     topic_partition: TopicPartition,
     location: &mut Result<PartitionLocation, ErrorCode>,
 ) -> bool {
-    let (Ok(old), Some(new)) = (*location, cx.metadata.location(topic_partition)) else {
+    let (Ok(old), Some(new)) = (*location, metadata.location(topic_partition)) else {
         return false;
     };
     let is_elsewhere = |it| matches!(it, PartitionLocation::OtherShard(_));
@@ -55,5 +56,5 @@ pub fn follow_move(
     if has_moved {
         *location = Ok(new);
     }
-    has_moved || cx.metadata.moving == Some(topic_partition)
+    has_moved || metadata.moving == Some(topic_partition)
 }

@@ -14,6 +14,7 @@ use ringlog_api::partitions::{
     FindEpochEnd, MarkerSource, PartitionRequest, PartitionRequests, PartitionResponse,
     PartitionResponses, WriteMarker,
 };
+use ringlog_budgets::turn::TurnTask;
 use ringlog_coordinators::TxnMarkers;
 use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_ids::ShardId;
@@ -27,16 +28,14 @@ use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::producer::ProducerEntry;
 use ringlog_storage::transaction::TxnMarker;
+use ringlog_store::{CoordinatorIncarnation, LogMemory};
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
 
-use crate::context::Context;
 use crate::context::outbox::Responder;
-use crate::context::turn_budget::TurnTask;
+use crate::context::{Context, LogStore};
 use crate::coordinators::Coordinators;
-use crate::files::read::CoordinatorIncarnation;
-use crate::memory::pool::LogMemory;
 use crate::message::event::{RemoteMarker, ShardEvent};
 use crate::message::{AfterCheckpoint, BusMessage, RequestEntry, RoutedPartitionResponse};
 use crate::requests::PARTS_WAIT_MAX;
@@ -87,17 +86,17 @@ struct DelayedDeleteRecords {
 impl DelayedDeleteRecords {
     /// The deletion's result, or `None` while it still waits for followers.
     fn outcome(&self, cx: &mut Context<'_>, log_key: LogKey) -> Option<Result<(), ErrorCode>> {
-        let Some(replica) = cx.logs.get_mut(log_key).filter(|it| it.partition.is_leader()) else {
+        let Some(replica) = cx.logs.get_mut(log_key).filter(|it| it.partition().is_leader()) else {
             return Some(Err(ErrorCode::NotLeaderOrFollower));
         };
         // An eligible leader replica can be elected without ever fetching again.
         let metadata = cx
             .metadata
             .image
-            .partition(replica.topic_partition.topic, replica.topic_partition.index);
+            .partition(replica.topic_partition().topic, replica.topic_partition().index);
         let is_awaited =
             |id| cx.metadata.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
-        if replica.partition.confirm_deletion(self.log_start, is_awaited) {
+        if replica.partition_mut().confirm_deletion(self.log_start, is_awaited) {
             Some(Ok(()))
         } else {
             (self.deadline_ms <= cx.reactor.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
@@ -313,12 +312,12 @@ impl PartitionCalls {
                     Some(size.ok_or(ErrorCode::NotLeaderOrFollower))
                 }
                 Ok((_, location, PartitionRequest::MeasureSize(_))) => Some(
-                    replica(cx, location)
+                    replica(cx.logs, location)
                         .map(|(_, it)| PartitionResponse::MeasureSize(it.extent())),
                 ),
-                Ok((_, location, PartitionRequest::FindEpochEnd(wanted))) => {
-                    Some(find_epoch_end(cx, location, wanted).map(PartitionResponse::FindEpochEnd))
-                }
+                Ok((_, location, PartitionRequest::FindEpochEnd(wanted))) => Some(
+                    find_epoch_end(cx.logs, location, wanted).map(PartitionResponse::FindEpochEnd),
+                ),
                 Ok((_, location, PartitionRequest::ListProducers(_))) => Some(
                     self.list_producers(cx, location, &mut told)
                         .map(PartitionResponse::ListProducers),
@@ -442,7 +441,7 @@ impl PartitionCalls {
         let mut by_dir = BTreeMap::<_, Vec<_>>::new();
         for &(entry, log_key) in &deletions {
             let log_start =
-                cx.logs.get(log_key).map_or(0, |it| it.partition.log.log_start_offset());
+                cx.logs.get(log_key).map_or(0, |it| it.partition().log.log_start_offset());
             by_dir.entry(cx.logs.dir_of(log_key)).or_default().push((entry, (log_key, log_start)));
         }
         self.pending.add_parts(request, by_dir.len());
@@ -475,14 +474,15 @@ impl PartitionCalls {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
         };
-        if cx.logs.live(log_key).is_some_and(|it| it.partition.ignores_marker(marker.producer_id)) {
+        if cx.logs.live(log_key).is_some_and(|it| it.partition().ignores_marker(marker.producer_id))
+        {
             if source == MarkerSource::Operator {
                 return Err(READ_ONLY);
             }
             self.marker_written(cx, coordinators, call_key, entry, ErrorCode::None);
             return Ok(());
         }
-        let log = leader_log(cx, log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let log = leader_log(cx.logs, log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let known = log.producers.get(marker.producer_id);
         if source == MarkerSource::OwnCoordinator
             && cx.shared.config.is_single_node()
@@ -540,7 +540,7 @@ impl PartitionCalls {
         location: PartitionLocation,
         told: &mut usize,
     ) -> Result<Vec<ProducerState>, ErrorCode> {
-        let (log_key, partition) = replica(cx, location)?;
+        let (log_key, partition) = replica(cx.logs, location)?;
         let producers = partition.log.producers();
         *told += producers.count();
         if *told > PRODUCERS_LISTED_MAX {
@@ -562,10 +562,10 @@ impl PartitionCalls {
 }
 
 /// The key and the state of a leader or follower on this shard.
-fn replica<'a>(
-    cx: &'a mut Context<'_>,
+fn replica(
+    logs: &mut LogStore,
     location: PartitionLocation,
-) -> Result<(LogKey, &'a mut Partition<LogMemory>), ErrorCode> {
+) -> Result<(LogKey, &mut Partition<LogMemory>), ErrorCode> {
     let log_key = match location {
         PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key) => log_key,
         PartitionLocation::Failed => return Err(ErrorCode::KafkaStorageError),
@@ -575,16 +575,16 @@ fn replica<'a>(
             return Err(ErrorCode::NotLeaderOrFollower);
         }
     };
-    let local_replica = cx.logs.live_mut(log_key);
-    Ok((log_key, &mut local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
+    let local_replica = logs.live_mut(log_key);
+    Ok((log_key, local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition_mut()))
 }
 
 fn find_epoch_end(
-    cx: &mut Context<'_>,
+    logs: &mut LogStore,
     location: PartitionLocation,
     wanted: FindEpochEnd,
 ) -> Result<Option<EpochEnd>, ErrorCode> {
-    let (_, partition) = replica(cx, location)?;
+    let (_, partition) = replica(logs, location)?;
     partition.check_epoch(wanted.current_epoch)?;
     Ok(partition.end_of_epoch(wanted.epoch))
 }
@@ -598,7 +598,7 @@ fn delete_records(
     if matches!(location, PartitionLocation::Follower(_)) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    let (log_key, partition) = replica(cx, location)?;
+    let (log_key, partition) = replica(cx.logs, location)?;
     let mut advanced = PartitionProgress::default();
     let log_start = partition.delete_records(before, &mut advanced)?;
     cx.emit(ShardEvent::Advanced(log_key, advanced));

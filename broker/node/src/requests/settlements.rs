@@ -16,14 +16,13 @@ use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_partition::replica::{AckRecipient, AckWaiter, Acks, Partition, PartitionProgress};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
 use ringlog_storage::transaction::TxnMarker;
+use ringlog_store::{LogMemory, LogSet, PoolMemory};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_transactions::{QUESTIONS_MAX, Question};
 
 use super::PARTS_WAIT_MAX;
-use crate::context::Context;
-use crate::context::log_sets::LogSet;
+use crate::context::{Context, LogStore};
 use crate::coordinators::Coordinators;
-use crate::memory::pool::{LogMemory, PoolMemory};
 use crate::message::event::{ShardEvent, TxnInquiry};
 use crate::message::{BusMessage, CoordinatorCaller, RoutedPartitionResponse};
 
@@ -60,9 +59,9 @@ pub fn append_marker(
     version: i8,
     callers: &[MarkerCaller],
 ) -> Result<(), ErrorCode> {
-    cx.reclaim_for_records(0);
+    cx.store().reclaim_for_records(0);
     let wall_time = cx.reactor.wall_time();
-    let partition = &mut cx.logs.get_mut(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+    let partition = cx.logs.get_mut(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?.partition_mut();
     let memory = &mut PoolMemory(cx.reactor.pool());
     let mut advanced = PartitionProgress::default();
     let appended = partition.append_marker(wall_time, memory, marker, version, &mut advanced)?;
@@ -86,15 +85,15 @@ pub fn append_marker(
 
 /// The partition `log_key`, if this shard leads it. A mirror's partition does not count, because
 /// its transactions belong to the coordinators of its source.
-fn led<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Partition<LogMemory>> {
-    let replica = cx.logs.live(log_key)?;
-    let partition = &replica.partition;
+fn led(logs: &LogStore, log_key: LogKey) -> Option<&Partition<LogMemory>> {
+    let replica = logs.live(log_key)?;
+    let partition = replica.partition();
     (partition.is_leader() && !partition.rules.is_read_only).then_some(partition)
 }
 
 /// What the rules need to know of the partition `log_key`, if this shard leads it.
-pub fn leader_log<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<LeaderLog<'a>> {
-    let Partition { log, topic, index, leader_epoch, .. } = led(cx, log_key)?;
+pub fn leader_log<'a>(logs: &'a LogStore, log_key: LogKey) -> Option<LeaderLog<'a>> {
+    let Partition { log, topic, index, leader_epoch, .. } = led(logs, log_key)?;
     Some(LeaderLog {
         topic: &topic.name,
         partition: TopicPartition { topic: topic.id, index: *index },
@@ -122,10 +121,10 @@ impl WatchedTransaction {
     /// The transaction's partition, unless the transaction or the leadership has ended.
     fn partition<'a>(
         &self,
-        cx: &'a Context<'_>,
+        logs: &'a LogStore,
         log_key: LogKey,
     ) -> Option<&'a Partition<LogMemory>> {
-        led(cx, log_key).filter(|it| {
+        led(logs, log_key).filter(|it| {
             it.leader_epoch == self.leader_epoch && self.case.entry(it.log.producers()).is_some()
         })
     }
@@ -170,7 +169,7 @@ impl HangingTxnResolver {
         if self.next_look_ms <= cx.reactor.steady_ms() {
             self.next_look_ms = cx.reactor.steady_ms() + LOOK_INTERVAL_MS;
             let log_keys = cx.logs.in_set(LogSet::InTransaction);
-            let open = log_keys.into_iter().flat_map(|log_key| open_in(cx, log_key));
+            let open = log_keys.into_iter().flat_map(|log_key| open_in(cx.logs, log_key));
             for subject in Vec::from_iter(self.watched.keys().copied().chain(open)) {
                 self.watch(cx, subject);
             }
@@ -184,16 +183,20 @@ impl HangingTxnResolver {
         cx: &mut Context<'_>,
         subject: ProducerInLog,
     ) -> Option<&mut WatchedTransaction> {
-        if self.watched.get(&subject).is_none_or(|it| it.partition(cx, subject.log_key).is_none()) {
+        if self
+            .watched
+            .get(&subject)
+            .is_none_or(|it| it.partition(cx.logs, subject.log_key).is_none())
+        {
             if let Some(mut ended) = self.watched.remove(&subject) {
-                let leads = led(cx, subject.log_key).map(|it| it.leader_epoch);
+                let leads = led(cx.logs, subject.log_key).map(|it| it.leader_epoch);
                 if leads == Some(ended.leader_epoch) {
                     ended.refuse(cx, ErrorCode::InvalidTxnState)
                 } else {
                     ended.refuse(cx, ErrorCode::NotLeaderOrFollower)
                 }
             }
-            let Partition { log, leader_epoch, .. } = led(cx, subject.log_key)?;
+            let Partition { log, leader_epoch, .. } = led(cx.logs, subject.log_key)?;
             let case = HangingTxnCandidate::open(
                 cx.reactor.steady_ms(),
                 log.producers(),
@@ -218,7 +221,7 @@ impl HangingTxnResolver {
 
     /// Asks about the transactions that a new leader has found in its log.
     pub fn elected(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        for subject in Vec::from_iter(open_in(cx, log_key)) {
+        for subject in Vec::from_iter(open_in(cx.logs, log_key)) {
             self.hasten(cx, subject);
         }
     }
@@ -238,7 +241,8 @@ impl HangingTxnResolver {
         producer_id: i64,
         epoch: i16,
     ) {
-        if led(cx, log_key).is_some_and(|it| it.log.producers().is_open_before(producer_id, epoch))
+        if led(cx.logs, log_key)
+            .is_some_and(|it| it.log.producers().is_open_before(producer_id, epoch))
             && let Some(watched) = self.hasten(cx, ProducerInLog { log_key, producer_id })
         {
             watched.case.is_superseded = true;
@@ -274,7 +278,10 @@ impl HangingTxnResolver {
         due.sort_unstable();
         let asked = due.into_iter().filter_map(|(_, subject)| {
             let case = &mut self.watch(cx, subject)?.case;
-            Some(((subject, OpenTxnFinding::Unknown), case.ask(leader_log(cx, subject.log_key)?)?))
+            Some((
+                (subject, OpenTxnFinding::Unknown),
+                case.ask(leader_log(cx.logs, subject.log_key)?)?,
+            ))
         });
         let (findings, questions): (Vec<_>, Vec<_>) = asked.take(QUESTIONS_MAX).unzip();
         if !questions.is_empty() {
@@ -319,7 +326,7 @@ impl HangingTxnResolver {
     ) {
         let now_ms = cx.reactor.steady_ms();
         let Some(watched) = self.watch(cx, subject) else { return };
-        let Some(partition) = led(cx, subject.log_key) else { return };
+        let Some(partition) = led(cx.logs, subject.log_key) else { return };
         if partition.is_under_min_isr() {
             // This time must not count as waiting, because a coordinator's marker would be refused.
             finding = finding.max(OpenTxnFinding::NoResponse);
@@ -369,7 +376,7 @@ impl HangingTxnResolver {
     /// Whether the producer has a hanging transaction in the log.
     pub fn is_hanging(&self, cx: &Context<'_>, log_key: LogKey, producer_id: i64) -> bool {
         let watched = self.watched.get(&ProducerInLog { log_key, producer_id });
-        watched.filter(|it| it.partition(cx, log_key).is_some()).is_some_and(|it| {
+        watched.filter(|it| it.partition(cx.logs, log_key).is_some()).is_some_and(|it| {
             it.case
                 .is_hanging(cx.reactor.steady_ms(), &transaction_config(&cx.shared.config.defaults))
         })
@@ -380,7 +387,7 @@ impl HangingTxnResolver {
         let all = self.watched.iter();
         let hanging = all.filter(|(it, _)| self.is_hanging(cx, it.log_key, it.producer_id));
         let named = hanging.filter_map(|(subject, it)| {
-            let name = it.partition(cx, subject.log_key)?.log.dir().display();
+            let name = it.partition(cx.logs, subject.log_key)?.log.dir().display();
             Some(format!("{name} at offset {}", it.case.first_offset))
         });
         named.collect()
@@ -402,10 +409,10 @@ fn if_recent(cx: &Context<'_>, (at_ms, partition): &(i64, String)) -> Option<Str
 }
 
 fn open_in<'a>(
-    cx: &'a Context<'_>,
+    logs: &'a LogStore,
     log_key: LogKey,
 ) -> impl Iterator<Item = ProducerInLog> + use<'a> {
-    let open = led(cx, log_key).into_iter().flat_map(|it| it.log.producers().open_transactions());
+    let open = led(logs, log_key).into_iter().flat_map(|it| it.log.producers().open_transactions());
     open.map(move |(_, producer_id)| ProducerInLog { log_key, producer_id })
 }
 

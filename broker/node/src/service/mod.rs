@@ -3,6 +3,7 @@
 mod diagnosis;
 mod notices;
 mod periodic;
+mod pool_size;
 mod shutdown;
 mod snapshot;
 mod waits;
@@ -12,6 +13,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use ringlog_budgets::account::MemoryAccount;
 use ringlog_config::ListenerId;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::{MetadataImage, TopicPartition};
@@ -25,16 +27,15 @@ use ringlog_storage::journal;
 use self::periodic::{POLL_INTERVAL, ShardState, WorkTrigger};
 use self::shutdown::Shutdown;
 use crate::clients::ClientConnections;
+use crate::components::Components;
 use crate::components::publish::MetadataPublisher;
-use crate::components::{Components, DiskComponents};
 use crate::context::shared::ProcessState;
-use crate::context::{Context, ContextState, TICK, caches};
+use crate::context::{Context, ContextState, TICK};
 use crate::coordinators::Coordinators;
-use crate::disk::pool_size::PoolSize;
 use crate::logs::lifecycle::{LogManager, OpenedLog};
-use crate::memory::account::MemoryAccount;
 use crate::message::{ShardMessage, ShardReactor};
 use crate::service::diagnosis::HealthDiagnosis;
+use crate::service::pool_size::PoolSize;
 
 /// The logs and state that were loaded for a shard before it starts.
 #[derive(Default)]
@@ -85,12 +86,11 @@ impl NodeShard {
     ) -> NodeShard {
         let coordinators = Coordinators::new(image.applied.offset);
         let dirs = shared.dirs.open.len();
-        let disk = DiskComponents::new(dirs);
         let lifecycle = LogManager::new(dirs);
         let account = MemoryAccount::new(shared.config.memory_per_shard as usize);
         let state = ShardState {
             clients: ClientConnections::default(),
-            components: Components { coordinators, disk, lifecycle, ..Components::default() },
+            components: Components { coordinators, lifecycle, ..Components::default() },
             pool_size: PoolSize::new(&account),
             diagnosis: HealthDiagnosis::default(),
             shutdown: Shutdown::default(),
@@ -121,15 +121,12 @@ impl Service for NodeShard {
         let ShardStartup { logs, journals, ends } = std::mem::take(&mut self.startup);
         self.run(reactor, |cx, clients, components| {
             clients.throttles.follow_metadata(cx);
-            caches::claim_granted_memory(cx);
-            cx.reserve_descriptors(logs.len());
+            pool_size::claim_granted_memory(cx);
+            cx.store().start(logs.len(), journals);
             components.producers.round_ms = cx.reactor.steady_ms();
             components.retention.start(cx);
             components.balancer.start(cx);
             components.tier.upkeep.poll(cx);
-            for (dir, name, file) in journals {
-                components.disk.journals.open(cx, dir, name, file);
-            }
             MetadataPublisher::start(cx);
             for log in logs {
                 components.lifecycle.adopt(cx, log);
@@ -220,7 +217,7 @@ impl Service for NodeShard {
         result: io::Result<u32>,
         buffer: Option<ReadBuf>,
     ) {
-        self.run(reactor, |cx, _, components| components.disk_done(cx, token, result, buffer));
+        self.run(reactor, |cx, _, _| cx.store().disk_done(token, result, buffer));
     }
 
     fn message(&mut self, reactor: &mut ShardReactor, from: ShardId, message: ShardMessage) {
@@ -265,12 +262,9 @@ impl Service for NodeShard {
     }
 
     fn check_invariants(&self) {
-        let ContextState { logs, disk, metadata, .. } = &self.common;
+        let ContextState { logs, metadata, .. } = &self.common;
         let components = &self.state.components;
-        if logs.check_changed() {
-            logs.check_sums();
-            disk.check_invariants(logs);
-            components.disk.journals.check_invariants(logs);
+        if logs.check_invariants() {
             components.coordinators.check_invariants();
         }
         components.handover.check_invariants(metadata, logs);

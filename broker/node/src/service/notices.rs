@@ -1,5 +1,6 @@
 //! Applies what the membership thread tells a shard about the cluster.
 
+use ringlog_api::MetadataCache;
 use ringlog_cluster::membership::handle::ClusterNotice;
 
 use crate::clients::ClientConnections;
@@ -10,8 +11,8 @@ use crate::replication::upkeep;
 use crate::service::shutdown::Shutdown;
 
 /// Whether a notice would disturb the handover of a partition that is under way.
-pub fn must_wait(cx: &Context<'_>, notice: &ClusterNotice) -> bool {
-    cx.metadata.moving.is_some() && matches!(notice, ClusterNotice::Delta(_) | ClusterNotice::Stop)
+pub fn must_wait(metadata: &MetadataCache, notice: &ClusterNotice) -> bool {
+    metadata.moving.is_some() && matches!(notice, ClusterNotice::Delta(_) | ClusterNotice::Stop)
 }
 
 /// Passes a notice on to the components that it concerns.

@@ -6,17 +6,18 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use ringlog_api::MetadataCache;
 use ringlog_cluster::membership::handle::ClusterNotice;
 use ringlog_ids::ShardId;
 
 use crate::clients::ClientConnections;
 use crate::components::Components;
-use crate::context::{Context, caches};
-use crate::disk::pool_size::{MemoryLevels, PoolSize};
+use crate::context::{Context, LogStore};
 use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::replication::upkeep;
 use crate::service::diagnosis::HealthDiagnosis;
 use crate::service::notices;
+use crate::service::pool_size::{MemoryLevels, PoolSize};
 use crate::service::shutdown::Shutdown;
 use crate::service::waits::WaitLog;
 use crate::tier::downloads;
@@ -64,18 +65,15 @@ const WORK: &[PeriodicWork] = &[
     each_tick(|cx, _| upkeep::report_high_watermarks(cx)),
     each_tick(|cx, shard| shard.components.replication.links.tick(cx)),
     each_tick(|cx, shard| shard.components.replication.repairs.tick(cx)),
-    each_tick(|cx, shard| {
-        for space in &mut shard.components.disk.spaces {
-            space.tick(cx);
-        }
-    }),
-    each_tick(|cx, shard| shard.components.disk.pulse.tick(cx)),
-    each_tick(|cx, shard| shard.components.disk.usage.tick(cx)),
+    each_tick(|cx, shard| shard.components.pulse.tick(cx)),
+    each_tick(|cx, shard| shard.components.usage.tick(cx)),
     each_tick(|cx, shard| shard.components.tier.upkeep.poll(cx)),
     each_tick(|cx, shard| shard.components.mirroring.tick(cx)),
-    each_tick(count_outgoing_connections),
-    each_tick(|cx, shard| shard.components.disk.writer.tick(cx)),
-    each_tick(|cx, shard| shard.components.disk.journals.tick(cx)),
+    each_tick(|cx, shard| count_outgoing_connections(cx.logs, shard)),
+    each_tick(|cx, _| {
+        let is_cpu_throttled = cx.shared.status.lock().cpu_limit.is_throttled;
+        cx.store().tick(is_cpu_throttled);
+    }),
     each_tick(|cx, shard| shard.components.producers.tick(cx)),
     each_tick(|cx, shard| {
         OffsetCheckpoints::report(cx, shard.components.lifecycle.take_unreported(cx))
@@ -90,8 +88,6 @@ const WORK: &[PeriodicWork] = &[
     each_tick(|cx, _| downloads::tick(cx)),
     each_tick(|cx, shard| shard.components.lifecycle.tick(cx)),
     each_tick(|cx, shard| shard.components.lifecycle.outages.tick(cx)),
-    each_tick(|cx, _| caches::limit_indexes(cx)),
-    each_tick(|cx, _| cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment))),
     each_tick(|_, shard| shard.components.publisher.change_log.tick()),
     each_tick(|cx, _| cx.log_limiter.report()),
     each_tick(|cx, _| cx.metadata.audit.tick()),
@@ -120,7 +116,7 @@ const WORK: &[PeriodicWork] = &[
         shard.components.producers.deadline(cx.reactor.now()).filter(|_| !cx.metadata.stopping)
     }),
     each_turn(|cx, shard| shard.components.retention.step(cx))
-        .due(|cx, shard| at_steady_ms(cx, shard.components.retention.next_due_ms(cx)))
+        .due(|cx, shard| at_steady_ms(cx, shard.components.retention.next_due_ms(cx.logs)))
         .until_shutdown(),
     each_turn(|cx, shard| shard.components.flushes.step(cx))
         .due(|cx, shard| at_steady_ms(cx, shard.components.flushes.next_due_ms()?))
@@ -136,8 +132,8 @@ const WORK: &[PeriodicWork] = &[
     each_turn(|cx, shard| shard.clients.send_responses(cx)),
     // The commit may have freed memory and descriptors. Those who waited for them go on, and a
     // second commit writes their records.
-    each_turn(|cx, shard| shard.components.disk.writer.open_waiting_segments(cx))
-        .due(|cx, shard| soon_if(cx, shard.components.disk.writer.has_waiting_segments())),
+    each_turn(|cx, _| cx.store().open_waiting_segments())
+        .due(|cx, _| soon_if(cx, cx.logs.has_waiting_segments())),
     each_turn(|cx, shard| shard.components.produces.resume_queues(cx)),
     each_turn(|cx, shard| shard.components.produces.resume_backlog(cx))
         .due(|cx, shard| soon_if(cx, shard.components.produces.has_backlog())),
@@ -157,11 +153,7 @@ const WORK: &[PeriodicWork] = &[
     each_turn(|cx, shard| shard.components.mirroring.poll(cx))
         .due(|cx, shard| shard.components.mirroring.deadline(cx.reactor.now())),
     each_turn(|cx, shard| shard.components.producers.evict_producers(cx)),
-    each_turn(|cx, shard| {
-        for space in &mut shard.components.disk.spaces {
-            space.poll(cx);
-        }
-    }),
+    each_turn(|cx, _| cx.store().watch_space()),
     // Replies and messages leave last.
     each_turn(|cx, shard| shard.clients.send_responses(cx)),
     each_turn(|cx, shard| shard.diagnosis.poll(cx, &mut shard.clients, &mut shard.components))
@@ -169,7 +161,7 @@ const WORK: &[PeriodicWork] = &[
     each_turn(|cx, shard| shard.clients.observer.end_turn(cx)),
     each_turn(|cx, _| cx.outbox.flush(cx.reactor))
         .due(|cx, _| soon_if(cx, cx.outbox.messages_held() > 0)),
-    each_turn(|cx, _| cx.logs.review_backlog()),
+    each_turn(|cx, _| cx.logs.end_turn()),
     each_turn(adjust_pool).due(|_, shard| shard.pool_size.deadline()),
     each_turn(continue_shutdown),
     each_turn(|cx, _| cx.turn.end_turn()).due(|cx, _| now_if(cx, cx.turn.was_exhausted())),
@@ -181,9 +173,9 @@ fn retry_share_state_calls(cx: &mut Context<'_>, shard: &mut ShardState) {
 }
 
 /// Keeps file descriptors in reserve for the connections that this shard makes.
-fn count_outgoing_connections(cx: &mut Context<'_>, shard: &mut ShardState) {
+fn count_outgoing_connections(logs: &mut LogStore, shard: &mut ShardState) {
     let Components { peers, mirroring, .. } = &shard.components;
-    cx.disk.handles.peer_connections = peers.connection_count() + mirroring.connection_count();
+    logs.spare_descriptors(peers.connection_count() + mirroring.connection_count());
 }
 
 fn measure_work(cx: &mut Context<'_>, shard: &mut ShardState) {
@@ -234,7 +226,7 @@ pub struct ShardState {
 impl ShardState {
     /// Applies the news of the cluster, unless it has to wait.
     pub fn apply_notices(&mut self, cx: &mut Context<'_>) {
-        while self.notices.front().is_some_and(|it| !notices::must_wait(cx, it))
+        while self.notices.front().is_some_and(|it| !notices::must_wait(cx.metadata, it))
             && let Some(notice) = self.notices.pop_front()
         {
             notices::apply(cx, &mut self.clients, &mut self.components, notice);
@@ -251,7 +243,7 @@ impl ShardState {
     /// Runs the rows of [`WORK`] that belong to this occasion.
     pub fn run(&mut self, cx: &mut Context<'_>, when: WorkTrigger) {
         for work in WORK {
-            if work.when == when && work.is_active(cx) {
+            if work.when == when && work.is_active(cx.metadata) {
                 (work.run)(cx, self);
             }
         }
@@ -260,7 +252,7 @@ impl ShardState {
     /// The earliest time at which a row of [`WORK`] is due.
     pub fn next_due(&self, cx: &Context<'_>) -> Option<Instant> {
         WORK.iter()
-            .filter(|work| work.is_active(cx))
+            .filter(|work| work.is_active(cx.metadata))
             .filter_map(|work| work.due.and_then(|due| due(cx, self)))
             .min()
     }
@@ -303,8 +295,8 @@ impl PeriodicWork {
         PeriodicWork { runs_during_shutdown: false, ..self }
     }
 
-    fn is_active(&self, cx: &Context<'_>) -> bool {
-        self.runs_during_shutdown || !cx.metadata.stopping
+    fn is_active(&self, metadata: &MetadataCache) -> bool {
+        self.runs_during_shutdown || !metadata.stopping
     }
 }
 

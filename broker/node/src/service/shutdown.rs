@@ -6,12 +6,10 @@ use std::time::{Duration, Instant};
 
 use ringlog_cluster::membership::handle::ClusterNotice;
 use ringlog_ids::{DirIndex, ShardId};
-use ringlog_partition::slab::LogKey;
 
 use crate::clients::ClientConnections;
 use crate::components::Components;
 use crate::context::Context;
-use crate::context::logs::LocalReplica;
 use crate::context::shared::StoppedShard;
 use crate::message::ShardMessage;
 
@@ -72,11 +70,10 @@ impl Shutdown {
         clients: &ClientConnections,
         components: &mut Components,
     ) {
-        let busy = |log_key: LogKey| cx.logs.get(log_key).is_some_and(has_disk_work);
-        let is_settled =
-            DirIndex::all(cx.disk.dirs.len()).all(|dir| components.lifecycle.is_settled(dir));
+        let is_settled = DirIndex::all(cx.shared.dirs.open.len())
+            .all(|dir| components.lifecycle.is_settled(dir));
         let is_settled = is_settled && !components.lifecycle.has_unclosed_logs();
-        let idle = cx.logs.dirty().is_empty() && is_settled && !cx.logs.keys().any(busy);
+        let idle = is_settled && cx.logs.is_idle();
         if components.produces.is_empty() && !components.lifecycle.is_switching() {
             self.note_answered(cx);
         }
@@ -95,20 +92,9 @@ impl Shutdown {
             return;
         }
         self.is_done = true;
-        for dir in &mut cx.disk.dirs {
-            dir.scheduler.leave_volume();
-        }
         let unopened = components.lifecycle.unopened_logs(cx);
-        let log_keys: Vec<_> = cx.logs.keys().collect();
-        let open = log_keys.into_iter().filter_map(|log_key| cx.logs.remove(log_key)).collect();
-        let stopped = StoppedShard { open, unopened };
+        let stopped = StoppedShard { open: cx.store().stop(), unopened };
         cx.shared.stopped.lock().expect("no shard panics while it holds this").push(stopped);
         cx.reactor.stop();
     }
-}
-
-fn has_disk_work(replica: &LocalReplica) -> bool {
-    replica.waits_to_write.contains(&true)
-        || replica.state.is_being_rescued()
-        || !replica.partition.is_quiet()
 }

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use ringlog_budgets::account::MemoryCategory;
 use ringlog_ids::ShardId;
 use ringlog_metadata::cluster::availability::UnavailablePartitions;
 use ringlog_metadata::{IsolationLevel, TopicPartition};
@@ -17,16 +18,14 @@ use ringlog_metrics::{
     TopicMetrics,
 };
 use ringlog_partition::topics::PartitionLocation;
+use ringlog_store::{LogSet, READING_SHARE};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{fetch, produce};
 
 use crate::clients::ClientConnections;
 use crate::components::Components;
-use crate::context::Context;
-use crate::context::log_sets::LogSet;
-use crate::files::read::READING_SHARE;
+use crate::context::{Context, LogStore};
 use crate::logs::outages::DiskOutages;
-use crate::memory::account::MemoryCategory;
 use crate::tier::replicas::{damaged_objects, stalled_tiers};
 
 /// The health of this shard, and its figures if `detail` asks for them.
@@ -50,7 +49,7 @@ pub fn snapshot(
                     if failed.binary_search(log_key).is_ok() =>
                 {
                     logs_failed += 1;
-                    let log = cx.logs.get(*log_key).map(|replica| &replica.partition.log);
+                    let log = cx.logs.get(*log_key).map(|replica| &replica.partition().log);
                     let failure = log.and_then(|log| log.failure());
                     let is_lost = failure.is_some_and(|failure| failure.is_flush());
                     *(if is_lost { &mut logs_lost } else { &mut logs_open }) += 1;
@@ -88,17 +87,17 @@ pub fn snapshot(
         logs_failed,
         logs_lost,
         logs_open,
-        offline: components.lifecycle.outages.offline_partitions(cx),
+        offline: components.lifecycle.outages.offline_partitions(cx.metadata),
         unrepaired: components.replication.repairs.unrepaired(cx),
         missing_topics: components.coordinators.missing_topics(cx),
         coordinator_warning: components.coordinators.memory_warning(cx),
         partitions_warning: partitions_warning(cx),
         compaction_warning: components.cleaner.warning(cx),
-        outdated_leaders: outdated_leaders(cx),
+        outdated_leaders: outdated_leaders(cx.logs),
         stalled_tiers,
         stalled_shares: components.shares.partitions.stalled(),
         stuck_letters: components.shares.partitions.stuck_letters(),
-        lacks_journal: cx.shared.config.journal_size > 0 && !components.disk.journals.is_sound(),
+        lacks_journal: cx.logs.lacks_journal(),
         load: components.balancer.load.clone(),
         coordinators_load: components.balancer.coordinators_load.clone(),
         waits: super::waits::list(cx, clients, components),
@@ -158,14 +157,14 @@ fn end_offset(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> 
     let PartitionLocation::Leader(log_key) = cx.metadata.location(topic_partition)? else {
         return None;
     };
-    let partition = &cx.logs.get(log_key)?.partition;
+    let partition = cx.logs.get(log_key)?.partition();
     let is_known = !partition.is_high_watermark_stale();
     is_known.then(|| partition.readable_offset(IsolationLevel::Uncommitted))
 }
 
-fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
-    let outdated = cx.logs.reviewed_in(LogSet::OutdatedLeader);
-    outdated.map(|it| it.partition.log.dir().display().to_string()).collect()
+fn outdated_leaders(logs: &LogStore) -> Vec<String> {
+    let outdated = logs.reviewed_in(LogSet::OutdatedLeader);
+    outdated.map(|it| it.partition().log.dir().display().to_string()).collect()
 }
 
 fn partitions_warning(cx: &Context<'_>) -> Option<String> {
@@ -173,7 +172,7 @@ fn partitions_warning(cx: &Context<'_>) -> Option<String> {
         format!(
             "The {} replicas of shard {} take {} of its {} MiB of memory, so the broker may exceed \
              --memory. Raise --memory, add brokers, or delete unused topics.",
-            cx.logs.len(),
+            cx.logs.count(),
             cx.metadata.shard,
             cx.account.used(MemoryCategory::Partitions) >> 20,
             cx.account.total() >> 20
@@ -188,10 +187,10 @@ fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
     }
     let replica = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
     let sizes =
-        replica.filter(|it| is_low[it.dir] && !it.state.is_removing()).map(|it| ReplicaSize {
-            dir: it.dir,
-            topic: it.partition.topic.clone(),
-            bytes: it.partition.log.size_bytes(),
+        replica.filter(|it| is_low[it.dir()] && !it.state().is_removing()).map(|it| ReplicaSize {
+            dir: it.dir(),
+            topic: it.partition().topic.clone(),
+            bytes: it.partition().log.size_bytes(),
         });
     sizes.collect()
 }
@@ -237,7 +236,7 @@ fn metrics(
         partitions: Vec::new(),
     };
     let cached = walk_logs(cx, &components.lifecycle.outages, &mut metrics, partitions_max);
-    metrics.memory = memory(cx, components, cached);
+    metrics.memory = memory(cx, cached);
     metrics
 }
 
@@ -252,14 +251,14 @@ fn walk_logs(
     let mut by_topic: HashMap<Uuid, TopicCounters> = cx.counters.apart.clone();
     for log_key in cx.logs.keys() {
         let Some(replica) = cx.logs.get(log_key) else { continue };
-        let partition = &replica.partition;
+        let partition = replica.partition();
         cached += partition.log.clean_bytes();
-        if replica.state.is_removing() {
-            metrics.gone.add(&replica.counts);
+        if replica.state().is_removing() {
+            metrics.gone.add(replica.counts());
             continue;
         }
-        by_topic.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
-        if partition.log.is_failed() || outages.contains(replica.topic_partition) {
+        by_topic.entry(replica.topic_partition().topic).or_default().add(replica.counts());
+        if partition.log.is_failed() || outages.contains(replica.topic_partition()) {
             metrics.partitions_offline += usize::from(!partition.log.is_failed());
             continue;
         }
@@ -291,7 +290,7 @@ fn walk_logs(
 }
 
 /// The uses of the account, followed by the pool and its parts.
-fn memory(cx: &mut Context<'_>, components: &Components, cached: u64) -> Vec<MemoryUse> {
+fn memory(cx: &mut Context<'_>, cached: u64) -> Vec<MemoryUse> {
     let share = |name, used, budget| MemoryUse { name, used, budget };
     let used = cx.reactor.pool().used_bytes() as u64;
     let budget = cx.reactor.pool().budget_bytes() as u64;
@@ -305,8 +304,8 @@ fn memory(cx: &mut Context<'_>, components: &Components, cached: u64) -> Vec<Mem
     let records = [
         share("chunks", used, budget),
         share("tail_cache", cached, budget),
-        share("journal", components.disk.journals.used_bytes(), journal_bytes.unwrap_or(0)),
-        share("read_cache", cx.disk.read_cache.memory_bytes() as u64, reading_budget),
+        share("journal", cx.logs.journal_bytes(), journal_bytes.unwrap_or(0)),
+        share("read_cache", cx.logs.read_cache_bytes() as u64, reading_budget),
         share("bucket_cache", downloads as u64, downloads_budget as u64),
         share("reads", reading, reading_budget),
     ];

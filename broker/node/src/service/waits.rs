@@ -27,9 +27,10 @@ pub fn list(
         wait.holder = match wait.reason {
             CallMemory | OversizedRequest => clients.largest_caller(),
             FetchMemory => cx.readers.largest_holder(),
-            TopicBacklog | CodecThread => components.produces.largest_backlog(cx),
+            TopicBacklog | CodecThread => components.produces.largest_backlog(cx.metadata),
             RecordMemory => {
-                let logs = cx.logs.keys().filter_map(|key| Some(&cx.logs.get(key)?.partition.log));
+                let logs =
+                    cx.logs.keys().filter_map(|key| Some(&cx.logs.get(key)?.partition().log));
                 logs.max_by_key(|log| log.held_bytes()).map(|log| log.dir().display().to_string())
             }
             // A partition waits for its own log.

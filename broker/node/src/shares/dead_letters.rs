@@ -16,6 +16,7 @@ use ringlog_coordinators::share::letters::{DeadLetter, DeadLetterBatch};
 use ringlog_metadata::dead_letters::{self, DeadLetterPartition, DeadLetterRoute};
 use ringlog_partition::slab::SharePartitionKey;
 use ringlog_shard::buf::Slice;
+use ringlog_store::READ_BYTES_MAX;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::batch::end_offset;
@@ -24,7 +25,6 @@ use rustc_hash::FxHashMap;
 use super::partitions::SharePartitions;
 use super::share_partition::{DeadLetterError, DeadLetterState, LocalSharePartition};
 use crate::context::Context;
-use crate::files::read::READ_BYTES_MAX;
 use crate::message::JobCompletion;
 use crate::message::event::{DeadLetters, ShareEvent};
 use crate::requests::fetch::PendingFetches;
@@ -228,7 +228,7 @@ fn originals(
         return Err(DeadLetterError::NotReadableYet);
     }
     let log_start =
-        cx.logs.get(share_partition.log_key).map_or(0, |it| it.partition.earliest_offset());
+        cx.logs.get(share_partition.log_key).map_or(0, |it| it.partition().earliest_offset());
     if all[0].offset < log_start {
         all.retain(|letter| letter.offset < log_start);
         return Ok(Some(Vec::new()));

@@ -3,13 +3,13 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ringlog_budgets::account::{MemoryAccount, MemoryCategory, MemoryCharge};
 use ringlog_coordinators::share::session::SessionMemory;
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 
 use crate::context::Context;
-use crate::memory::account::{MemoryAccount, MemoryCategory, MemoryCharge};
 
 /// The bytes that each client holds on one shard. A clone refers to the same amounts.
 #[derive(Clone, Debug, Default)]

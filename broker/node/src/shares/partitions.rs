@@ -69,7 +69,7 @@ pub struct SharePartitions {
 fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
     match cx.metadata.location(topic_partition) {
         Some(PartitionLocation::Leader(log_key)) if cx.logs.live(log_key).is_some() => {
-            let partition = &cx.logs.get(log_key).expect("it was just found").partition;
+            let partition = cx.logs.get(log_key).expect("it was just found").partition();
             if partition.log.is_failed() {
                 Err(ErrorCode::KafkaStorageError)
             } else {
@@ -133,7 +133,7 @@ impl SharePartitions {
                 partition: topic_partition.index,
             },
             log_key,
-            leader_epoch: cx.logs.get(log_key).map_or(-1, |it| it.partition.leader_epoch),
+            leader_epoch: cx.logs.get(log_key).map_or(-1, |it| it.partition().leader_epoch),
             settings,
             stage: ShareInitStage::Loading,
             queue: VecDeque::new(),
@@ -604,7 +604,7 @@ fn seek(
     share_partition: &mut LocalSharePartition,
     state_epoch: i32,
 ) {
-    let end = cx.logs.get(share_partition.log_key).map_or(0, |it| it.partition.high_watermark());
+    let end = cx.logs.get(share_partition.log_key).map_or(0, |it| it.partition().high_watermark());
     share_partition.stage = ShareInitStage::Seeking { state_epoch, end };
     let lookup = OffsetLookup {
         entry: 0,

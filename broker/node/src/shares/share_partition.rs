@@ -19,12 +19,12 @@ use ringlog_partition::slab::{LogKey, SharePartitionKey, ShareRequestKey};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::panics::{CaughtPanic, contain};
+use ringlog_store::READ_BYTES_MAX;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{BatchOutline, end_offset, outlines};
 
 use super::memory::ShareMemoryCharge;
 use crate::context::Context;
-use crate::files::read::READ_BYTES_MAX;
 use crate::message::event::{ShardEvent, ShareStateCaller};
 use crate::message::share::{PartitionAcquisition, ShareMessage};
 use crate::requests::fetch::PendingFetches;
@@ -292,7 +292,7 @@ impl LocalSharePartition {
     /// The offset from which records can be delivered now, if there is one.
     fn next_offset(&mut self, cx: &mut Context<'_>) -> Option<i64> {
         let end =
-            cx.logs.get(self.log_key)?.partition.readable_offset(self.settings.isolation_level);
+            cx.logs.get(self.log_key)?.partition().readable_offset(self.settings.isolation_level);
         let must_wait = matches!(self.disk_read, DiskRead::Open) || self.awaits_deletion(cx);
         self.call(cx, SharePartition::next_offset)?.filter(|next| *next < end && !must_wait)
     }
@@ -307,12 +307,13 @@ impl LocalSharePartition {
     /// Whether DeleteRecords has removed the record at `offset` here, but a crash or an election
     /// could still undo that.
     pub fn may_come_back(&self, cx: &mut Context<'_>, offset: i64) -> bool {
-        if cx.logs.get(self.log_key).is_none_or(|it| offset >= it.partition.requested_log_start()) {
+        if cx.logs.get(self.log_key).is_none_or(|it| offset >= it.partition().requested_log_start())
+        {
             return false;
         }
         cx.logs.get_mut(self.log_key).is_some_and(|log| {
             let metadata = cx.metadata.image.partition(self.name.topic, self.name.partition);
-            log.partition.may_undo_deletion(metadata.map_or(&[], |it| &it.elr[..]))
+            log.partition_mut().may_undo_deletion(metadata.map_or(&[], |it| &it.elr[..]))
         })
     }
 
@@ -339,7 +340,7 @@ impl LocalSharePartition {
         if self.awaits_deletion(cx) {
             return false;
         }
-        let log_start = cx.logs.get(self.log_key).map_or(0, |it| it.partition.earliest_offset());
+        let log_start = cx.logs.get(self.log_key).map_or(0, |it| it.partition().earliest_offset());
         self.run(cx, tally, |machine, _| machine.skip_to(log_start));
         let mut previous = None;
         for reads in 0..READS_MAX {
@@ -440,7 +441,7 @@ impl LocalSharePartition {
     /// The first `count` dead letters that can be written now. Returns `None` if the state machine
     /// or the log is not ready.
     pub fn letters(&mut self, cx: &mut Context<'_>, count: usize) -> Option<Vec<DeadLetter>> {
-        let log_end = cx.logs.get(self.log_key)?.partition.log.end_offset();
+        let log_end = cx.logs.get(self.log_key)?.partition().log.end_offset();
         self.call(cx, |machine, settings| machine.letters(settings, count, log_end))
     }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringlog_api::MetadataCache;
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::{CommittedOffsets, SCHEMAS_TOPIC};
@@ -21,12 +22,12 @@ use ringlog_partition::tier::backup::{
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
+use ringlog_store::CoordinatorIncarnation;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::log_copy::{CopyProgress, LogCopy};
 use crate::context::Context;
 use crate::coordinators::Coordinators;
-use crate::files::read::CoordinatorIncarnation;
 use crate::message::{BackupJob, JobCompletion};
 
 /// What a backup holds.
@@ -65,7 +66,7 @@ impl StateBackups {
         let offsets = coordinators.serving_groups().map(|(incarnation, topic_partition)| {
             (BackupSubject::Offsets(incarnation), backup::offsets_key(topic_partition.index))
         });
-        for (subject, key) in metadata.into_iter().chain(offsets).chain(led_schemas(cx)) {
+        for (subject, key) in metadata.into_iter().chain(offsets).chain(led_schemas(cx.metadata)) {
             let writer = before.remove(&subject).unwrap_or_else(|| BackupWriter::new(key, now_ms));
             self.writers.insert(subject, writer);
         }
@@ -232,9 +233,9 @@ impl StateBackups {
 }
 
 /// The backup of `_schemas` with its key, if this shard leads that topic.
-fn led_schemas(cx: &Context<'_>) -> Option<(BackupSubject, String)> {
-    let topic = cx.metadata.image.topic_named(SCHEMAS_TOPIC)?.id;
-    match cx.metadata.location(TopicPartition { topic, index: 0 })? {
+fn led_schemas(metadata: &MetadataCache) -> Option<(BackupSubject, String)> {
+    let topic = metadata.image.topic_named(SCHEMAS_TOPIC)?.id;
+    match metadata.location(TopicPartition { topic, index: 0 })? {
         PartitionLocation::Leader(log_key) => {
             Some((BackupSubject::Schemas(log_key, topic), backup::schemas_key(topic)))
         }
@@ -259,13 +260,13 @@ fn head_of(
             return None;
         }
         BackupSubject::Offsets(incarnation) => {
-            let partition = &cx.logs.get(incarnation.log_key)?.partition;
+            let partition = cx.logs.get(incarnation.log_key)?.partition();
             let (epoch, offset) = (partition.leader_epoch, partition.log.end_offset());
             (partition.topic.id, BackupVersion { generation, epoch, offset })
         }
         // The epoch plays no part. A new leader that has lost the log must not replace the backup.
         BackupSubject::Schemas(log_key, topic) => {
-            let offset = cx.logs.get(log_key)?.partition.high_watermark();
+            let offset = cx.logs.get(log_key)?.partition().high_watermark();
             (topic, BackupVersion { generation, epoch: 0, offset })
         }
     };

@@ -11,9 +11,9 @@ use ringlog_partition::tier::read_cache::{DownloadFault, RemoteDownload};
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::{AppendChunk, Slice};
+use ringlog_store::piece_sizes;
 
-use crate::context::{Context, caches};
-use crate::memory::pool::piece_sizes;
+use crate::context::Context;
 use crate::message::event::ShardEvent;
 use crate::message::{Downloaded, JobCompletion};
 
@@ -61,7 +61,7 @@ pub fn start(cx: &mut Context<'_>) {
 
 fn allocate(cx: &mut Context<'_>, bytes: usize) -> Option<Vec<AppendChunk>> {
     let total = piece_sizes(bytes).sum();
-    if total > 0 && !caches::may_read(cx, total) {
+    if total > 0 && !cx.store().reclaim_for_read(total) {
         return None;
     }
     piece_sizes(bytes).map(|size| cx.reactor.pool().take_for_reading(size)).collect()
@@ -123,7 +123,7 @@ pub fn tick(cx: &mut Context<'_>) {
     let logs = &*cx.logs;
     cx.downloads.forget_damage_below(|topic_partition| match metadata.location(topic_partition) {
         Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
-            logs.get(log_key).map_or(i64::MAX, |replica| replica.partition.earliest_offset())
+            logs.get(log_key).map_or(i64::MAX, |replica| replica.partition().earliest_offset())
         }
         _ => i64::MAX,
     });
@@ -138,7 +138,7 @@ fn wake(cx: &mut Context<'_>, topic_partition: TopicPartition) {
     };
     let Some(replica) = cx.logs.get_mut(log_key) else { return };
     let mut advanced = PartitionProgress::default();
-    replica.partition.wake_bucket_readers(&mut advanced);
+    replica.partition_mut().wake_bucket_readers(&mut advanced);
     cx.emit(ShardEvent::Advanced(log_key, advanced));
     cx.logs.touch(log_key);
 }

@@ -4,11 +4,11 @@ use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::backup::OFFSETS_BYTES_MAX;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::ReadPlan;
+use ringlog_store::{ColdRead, READ_BYTES_MAX, ReadPurpose, within_a_read};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::Batch;
 
 use crate::context::Context;
-use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadPurpose, within_a_read};
 use crate::message::event::ShardEvent;
 
 /// A copy that is under way.
@@ -51,10 +51,10 @@ impl LogCopy {
         let log_key = self.log_key;
         while self.batches.len() <= OFFSETS_BYTES_MAX {
             let Some(replica) = cx.logs.get(log_key) else { break };
-            let log = &replica.partition.log;
+            let log = &replica.partition().log;
             // Compaction may have removed a record in favour of one that came during the copy. So
             // the copy follows the high watermark.
-            let upto = replica.partition.high_watermark();
+            let upto = replica.partition().high_watermark();
             from = from.max(log.log_start_offset());
             if from >= upto {
                 return CopyProgress::Complete(self.batches);

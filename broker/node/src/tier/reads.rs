@@ -14,7 +14,7 @@ use ringlog_storage::transaction::AbortedTxn;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{LATEST_TIERED, MAX_TIMESTAMP};
 
-use crate::context::Context;
+use crate::context::{Context, LogStore};
 
 /// Why the bucket gives nothing now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,9 +55,10 @@ fn with_source<T>(
         .logs
         .get_mut(log_key)
         .ok_or(RemoteReadObstacle::Refused(ErrorCode::NotLeaderOrFollower))?;
-    let topic_partition = replica.topic_partition;
-    let local_start = replica.partition.log.local_start_offset();
-    let tier = replica.partition.tier.as_deref_mut().ok_or(RemoteReadObstacle::Unavailable)?;
+    let topic_partition = replica.topic_partition();
+    let local_start = replica.partition().log.local_start_offset();
+    let tier =
+        replica.partition_mut().tier.as_deref_mut().ok_or(RemoteReadObstacle::Unavailable)?;
     let keys = tier.keys();
     let now_ms = cx.reactor.steady_ms();
     let source = tier.manifest().map(|manifest| ReadingReplica {
@@ -97,7 +98,7 @@ pub fn read(
     bytes_max: usize,
     min_one: bool,
 ) -> Result<RemoteReadResult, RemoteReadObstacle> {
-    let partition = cx.logs.get(log_key).map(|replica| &replica.partition);
+    let partition = cx.logs.get(log_key).map(|replica| replica.partition());
     let Some(partition) = partition.filter(|it| it.is_only_in_bucket(offsets.start)) else {
         return Ok(RemoteReadResult::Local(offsets.start));
     };
@@ -131,8 +132,8 @@ pub fn search(
 ) -> Result<TimestampSearchStep, RemoteReadObstacle> {
     let replica =
         cx.logs.get(log_key).ok_or(RemoteReadObstacle::Refused(ErrorCode::NotLeaderOrFollower))?;
-    let partition = &replica.partition;
-    let log = &replica.partition.log;
+    let partition = replica.partition();
+    let log = &replica.partition().log;
     let from = from.max(partition.earliest_offset());
     let is_remote = partition.is_only_in_bucket(from);
     let target = match target {
@@ -149,7 +150,7 @@ pub fn search(
             }
         }
         _ => {
-            return upload_offset(cx, log_key, target == LATEST_TIERED)
+            return upload_offset(cx.logs, log_key, target == LATEST_TIERED)
                 .map(TimestampSearchStep::Offset);
         }
     };
@@ -168,11 +169,11 @@ pub fn search(
 
 /// The last offset that was uploaded, or else the first offset that waits for its upload.
 fn upload_offset(
-    cx: &Context<'_>,
+    logs: &LogStore,
     log_key: LogKey,
     wants_last: bool,
 ) -> Result<Option<i64>, RemoteReadObstacle> {
-    let partition = cx.logs.get(log_key).map(|replica| &replica.partition);
+    let partition = logs.get(log_key).map(|replica| replica.partition());
     let Some((partition, tier)) = partition.and_then(|it| Some((it, it.tier.as_deref()?))) else {
         return Ok(None);
     };

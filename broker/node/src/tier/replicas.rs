@@ -23,16 +23,14 @@ use ringlog_partition::tier::replica::{
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::{UploadError, UploadPiece};
+use ringlog_store::{LogIdentity, LogSet, PoolMemory};
 use rustc_hash::FxHashMap;
 
-use crate::context::Context;
-use crate::context::log_sets::LogSet;
-use crate::context::turn_budget::TurnTask;
+use crate::context::{Context, LogStore};
 use crate::logs::gaps::must_fill;
-use crate::memory::pool::PoolMemory;
 use crate::message::event::ShardEvent;
-use crate::message::handover::LogIdentity;
 use crate::message::{BusMessage, JobCompletion, TierJob};
+use ringlog_budgets::turn::TurnTask;
 
 /// No replica begins a task while the shard's replicas have this many requests in flight.
 const REQUESTS_MAX: usize = 32;
@@ -83,7 +81,7 @@ pub struct TieredReplicas {
 /// The replicas whose work with the bucket keeps failing, each with the cause and its directory.
 pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a TierProblem, &'a Path)> {
     cx.logs.reviewed_in(LogSet::Tiered).filter_map(|replica| {
-        let partition = &replica.partition;
+        let partition = replica.partition();
         let (problem, since_ms) = partition.tier.as_ref()?.problem()?;
         let has_lasted = cx.reactor.steady_ms().saturating_sub(since_ms) >= STALLED_AFTER_MS;
         has_lasted.then(|| (problem, partition.log.dir()))
@@ -94,21 +92,19 @@ pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a TierP
 /// listings have lacked.
 pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
     let replica = cx.logs.reviewed_in(LogSet::Tiered);
-    let tiers = replica.filter_map(|replica| replica.partition.tier.as_ref());
+    let tiers = replica.filter_map(|replica| replica.partition().tier.as_ref());
     let missing = tiers.flat_map(|tier| tier.missing()).cloned();
     cx.downloads.damaged().map(String::from).chain(missing).collect()
 }
 
-fn tier_in<'a>(cx: &'a mut Context<'_>, log_key: LogKey) -> Option<&'a mut TieringState> {
-    cx.logs.live_mut(log_key)?.partition.tier.as_deref_mut()
+fn tier_in(logs: &mut LogStore, log_key: LogKey) -> Option<&mut TieringState> {
+    logs.live_mut(log_key)?.partition_mut().tier.as_deref_mut()
 }
 
 /// The address for the results of a replica's jobs. The replica must be in the table.
 fn identity_of(cx: &mut Context<'_>, log_key: LogKey) -> LogIdentity {
     let replica = cx.logs.get_mut(log_key).expect("only an open log begins jobs");
-    let origin = (cx.metadata.shard, log_key);
-    let new = LogIdentity { partition: replica.topic_partition, origin };
-    *replica.portable.identity.get_or_insert(new)
+    replica.identity((cx.metadata.shard, log_key))
 }
 
 /// Returns `None` until the broker knows that the bucket belongs to its cluster.
@@ -136,7 +132,7 @@ impl TieredReplicas {
         let now_ms = cx.reactor.steady_ms();
         self.follow_check_of_owner(cx);
         self.best_effort.retain(|&log_key, since_ms| {
-            let is_waiting = tier_in(cx, log_key)
+            let is_waiting = tier_in(cx.logs, log_key)
                 .is_some_and(|tier| *tier.reconciliation() == ManifestReconciliation::BestEffort);
             if is_waiting && now_ms - self.last_response_ms.max(*since_ms) >= BEST_EFFORT_MS_MAX {
                 finish_reconciliation(cx, log_key);
@@ -181,7 +177,7 @@ impl TieredReplicas {
     /// A replica has got a role in the metadata. Clients may be waiting for its claim.
     pub fn role_applied(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let now_ms = cx.reactor.steady_ms();
-        let Some(tier) = tier_in(cx, log_key).filter(|tier| tier.is_new()) else { return };
+        let Some(tier) = tier_in(cx.logs, log_key).filter(|tier| tier.is_new()) else { return };
         match tier.reconciliation() {
             ManifestReconciliation::Done => return self.due.push_back(log_key),
             ManifestReconciliation::BestEffort => {
@@ -222,10 +218,10 @@ impl TieredReplicas {
         log_key: LogKey,
         response: Option<(TierRequestTicket, BucketResult)>,
     ) {
-        let Some(tier) = tier_in(cx, log_key) else { return };
+        let Some(tier) = tier_in(cx.logs, log_key) else { return };
         let was_uploading = tier.is_uploading();
         let was_whole = tier.missing().is_empty();
-        let Some(partition) = cx.logs.get_mut(log_key).map(|it| &mut it.partition) else { return };
+        let Some(partition) = cx.logs.get_mut(log_key).map(|it| it.partition_mut()) else { return };
         let marks = |log: &ringlog_storage::Log<_>| {
             (log.log_start_offset(), log.local_start_offset(), log.segments_count())
         };
@@ -241,7 +237,7 @@ impl TieredReplicas {
         for (ticket, request) in requests {
             self.send(cx, log, ticket, request, 0);
         }
-        let Some(tier) = tier_in(cx, log_key) else { return };
+        let Some(tier) = tier_in(cx.logs, log_key) else { return };
         if tier.is_uploading() && !was_uploading && !self.uploading.contains(&log_key) {
             self.uploading.push_back(log_key);
         }
@@ -310,7 +306,7 @@ impl TieredReplicas {
         while self.parts < parts_max
             && let Some(&log_key) = self.uploading.get(at)
         {
-            let Some(tier) = tier_in(cx, log_key).filter(|tier| tier.is_uploading()) else {
+            let Some(tier) = tier_in(cx.logs, log_key).filter(|tier| tier.is_uploading()) else {
                 self.uploading.remove(at);
                 continue;
             };
@@ -325,7 +321,7 @@ impl TieredReplicas {
                 return;
             }
             let Some((ticket, mut upload)) =
-                tier_in(cx, log_key).and_then(TieringState::take_upload)
+                tier_in(cx.logs, log_key).and_then(TieringState::take_upload)
             else {
                 continue;
             };
@@ -372,7 +368,7 @@ impl TieredReplicas {
             cx.metadata.location(log.partition)
         {
             // A log that has been opened again knows nothing of its earlier jobs.
-            if cx.logs.get(log_key).is_some_and(|open| open.portable.identity == Some(log)) {
+            if cx.logs.get(log_key).is_some_and(|open| open.has_identity(log)) {
                 self.take_result(cx, log_key, job);
             }
         } else if let Some(owner) = cx.shared.cluster.placement.shard_of(topic, index)
@@ -390,8 +386,8 @@ impl TieredReplicas {
     }
 
     /// A log has come from another shard. If it is uploading a segment, it goes on with that.
-    pub fn adopt(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        if tier_in(cx, log_key).is_some_and(|tier| tier.is_uploading()) {
+    pub fn adopt(&mut self, logs: &mut LogStore, log_key: LogKey) {
+        if tier_in(logs, log_key).is_some_and(|tier| tier.is_uploading()) {
             self.uploading.push_back(log_key);
         }
     }
@@ -421,7 +417,7 @@ impl TieredReplicas {
             cx.emit(ShardEvent::Verify(log_key));
         }
         let log = identity_of(cx, log_key);
-        let Some(tier) = tier_in(cx, log_key) else { return };
+        let Some(tier) = tier_in(cx.logs, log_key) else { return };
         for request in tier.stepped(&context, ticket, upload, piece) {
             self.parts += usize::from(part_bytes > 0);
             self.send(cx, log, ticket, request, part_bytes);
@@ -432,15 +428,15 @@ impl TieredReplicas {
 /// Lets the leader in `log_key` serve. If it lacks the memory for its markers, the next poll tries
 /// again.
 fn finish_reconciliation(cx: &mut Context<'_>, log_key: LogKey) {
-    cx.reclaim_for_records(0);
+    cx.store().reclaim_for_records(0);
     let wall_time = cx.reactor.wall_time();
     let Some(replica) = cx.logs.get_mut(log_key) else { return };
     if replica
-        .partition
+        .partition_mut()
         .finish_reconciliation(wall_time, &mut PoolMemory(cx.reactor.pool()))
         .is_ok()
     {
-        let topic_partition = replica.topic_partition;
+        let topic_partition = replica.topic_partition();
         cx.emit(ShardEvent::Reconciled(topic_partition));
     }
     cx.logs.touch(log_key);

@@ -179,7 +179,7 @@ impl<'a> Load<'a> {
     /// Waits for `time`, and meanwhile replaces every producer process that has exited.
     pub fn keep_producing(&mut self, time: Duration) -> Result<(), Failure> {
         let load = format!(
-            "--topic {TOPIC} --partitions {} --partitions-per-request {} --connections 2 \
+            "--topic {TOPIC} --partitions {} --partitions-per-request {} --producers 2 \
              --inflight 5 --message-bytes 200 --batch-messages 5 --acks all --idempotent --verify \
              --duration {PRODUCER_SECONDS} --rate {}",
             self.partitions,

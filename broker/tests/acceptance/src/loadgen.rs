@@ -51,8 +51,9 @@ fn failover(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failur
     let mut cluster = Cluster::start(workspace, &topology, Options::default())?;
     let line = "run fanout --topics 3 --partitions 4 --producers 3 --groups 2 --consumers 2 \
                 --rate 300 --messages 3000 --commit-ms 500 --drain 600 --verify --json";
-    let running =
-        Running::start(loadgen(workspace, line).args(["--bootstrap", &cluster.bootstrap()]))?;
+    let running = Running::start(
+        loadgen(workspace, line).args(["--bootstrap-server", &cluster.bootstrap()]),
+    )?;
     let page = cluster.http_address(1);
     eventually(|| require(Page::scrape(page)?.sum(MESSAGES, &[]) > 200.0, "no load has arrived"))?;
     cluster.kill_broker(1)?;

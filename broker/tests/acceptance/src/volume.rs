@@ -80,5 +80,11 @@ fn start_load(
 ) -> Result<Running, Failure> {
     let mut command = tethered("");
     command.arg(workspace.binaries().join("ringlog-loadgen")).arg("run").args(words(arguments));
-    Running::start(command.args(["--json", "--keep-free", "0", "--bootstrap", &broker.to_string()]))
+    Running::start(command.args([
+        "--json",
+        "--keep-free",
+        "0",
+        "--bootstrap-server",
+        &broker.to_string(),
+    ]))
 }

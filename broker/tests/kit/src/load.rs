@@ -86,9 +86,9 @@ impl Loadgen {
     pub fn command(&self, workload: &str, bootstrap: impl ToString, arguments: &[&str]) -> Command {
         let mut command = process::tethered("");
         command.arg(&self.program).arg(workload);
-        command.args(["--bootstrap", &bootstrap.to_string(), "--json"]);
+        command.args(["--bootstrap-server", &bootstrap.to_string(), "--json"]);
         if let Some(cpu) = self.cpu {
-            command.args(["--cpu", &cpu.to_string()]);
+            command.args(["--cpus", &cpu.to_string()]);
         }
         command
             .args(PRODUCER_DEFAULTS.split(' ').filter(|_| workload != "consume"))

@@ -11,7 +11,6 @@ use ringlog_client::{
     Admin, BootstrapServers, BrokerClient, ConfigScope, Error, ErrorKind, PlanProgress, Result,
     check, counted,
 };
-use ringlog_config::parse_bytes;
 use ringlog_controller::plan::{PartitionMove, ReassignmentRound};
 use ringlog_metadata::cluster::balance::{self, BalancingJob, BalancingTask};
 use ringlog_wire::ErrorCode;
@@ -19,6 +18,7 @@ use ringlog_wire::api::quorum::StatusResponse;
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
 use ringlog_wire::api::unregister_controller::{self, UnregisterControllerRequest};
+use ringlog_wire::text::parse_size;
 
 use super::direct::{self, POLL, await_view, check_at_rest};
 use super::usage;
@@ -156,7 +156,7 @@ fn run(
     args: &MoveArgs,
 ) -> Result<BalancingOutcome> {
     let rate =
-        parse_bytes(&args.throttle).map_err(|why| Error::invalid(format!("--throttle: {why}")))?;
+        parse_size(&args.throttle).map_err(|why| Error::invalid(format!("--throttle: {why}")))?;
     let job = BalancingJob { task, rate: i64::try_from(rate).unwrap_or(i64::MAX).max(1) };
     let status = read_plan(&mut BrokerClient::connect(bootstrap)?)?;
     if status.takes_plans && status.task == Some(task.to_string()) {

@@ -98,7 +98,7 @@ pub fn check_receivers(
             return Err(Error::refused(format!(
                 "broker {id} would get replicas, but cannot be reached at {address}: {}. Check the \
                  address that it advertises. Nothing was moved",
-                why.reason()
+                why.reason
             )));
         }
     }

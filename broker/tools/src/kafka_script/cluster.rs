@@ -84,7 +84,7 @@ pub fn api_versions(server: &ServerArgs, out: &mut String) -> Result<()> {
         *out += &printable(&format!("{address} (id: {id} rack: {rack} isFenced: false) -> "));
         *out += &match api_lines(&bootstrap.at(address)) {
             Ok(lines) => format!("(\n{}\n)\n", lines.join(",\n")),
-            Err(error) => format!("ERROR: {}\n", printable(&error.message)),
+            Err(error) => format!("ERROR: {}\n", printable(&error.to_string())),
         };
     }
     Ok(())

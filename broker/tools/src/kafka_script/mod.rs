@@ -89,8 +89,8 @@ pub fn run(args: &KafkaScriptArgs, read_config: ConfigReader, out: &mut String) 
     match KafkaScript::command().try_get_matches_from(words) {
         // An error without a kind has the exit code 1.
         Ok(matches) => serve(&matches, read_config, out).map_err(|error| match error.kind {
-            ErrorKind::InvalidInput => format!("{}\n{advice}", error.message).into(),
-            _ => Error::from(error.message),
+            ErrorKind::InvalidInput => format!("{error}\n{advice}").into(),
+            _ => Error::from(error.to_string()),
         }),
         Err(help) if !help.use_stderr() => {
             *out += &help.to_string();

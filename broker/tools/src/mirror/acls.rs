@@ -38,7 +38,8 @@ pub(super) fn copy(
     let of_source =
         client.and_then(|mut client| Acl::all(&mut client)).map_err(|error| match error.kind {
             ErrorKind::NotAuthorized => Error {
-                message: "the login lacks Describe on the source's cluster".into(),
+                reason: "the login lacks Describe on the source's cluster".into(),
+                advice: None,
                 ..error
             },
             _ => source::explain(error),

@@ -123,7 +123,7 @@ struct OptionArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// The most bytes per second that each broker copies, such as 50M. 0 means no limit
-    #[arg(long, value_name = "BYTES", value_parser = ringlog_config::parse_bytes)]
+    #[arg(long, value_name = "BYTES", value_parser = ringlog_wire::text::parse_size)]
     rate: Option<u64>,
 }
 

@@ -144,7 +144,7 @@ impl<R: RegistryReader> SchemaSource for RegistrySchemas<R> {
 }
 
 fn source_error(error: Error) -> SourceError {
-    let why = error.message.trim_end_matches('.').to_owned();
+    let why = error.to_string().trim_end_matches('.').to_owned();
     match error.kind {
         ErrorKind::NotFound => SourceError::Unknown,
         ErrorKind::CannotConnect | ErrorKind::LoginFailed | ErrorKind::Unavailable => {

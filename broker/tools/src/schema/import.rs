@@ -94,7 +94,7 @@ fn conflicts(source: &RegistryContents, target: &RegistryContents) -> Vec<String
         let why = if let Err(why) =
             RegistryRequest::parse("GET", &versions_path(&name.subject), "", &[])
         {
-            why.message
+            why.to_string()
         } else if id.0 <= 0 {
             format!("its id {id} is not positive")
         } else if version.schema.rule_set.is_some() {
@@ -261,7 +261,8 @@ pub(super) fn run(source: &RestClient, target: &RestClient, is_dry_run: bool) ->
         done.and_then(|()| set_mode(target, None, after_import(mode))).map_err(|error| {
             let advice = "the registry stays in the mode IMPORT; repeat the command, or give up \
                           with `ringlog schema mode --set readwrite`";
-            Error { message: format!("{error}\n{advice}"), ..error }
+            let text = format!("{error}\n{advice}");
+            error.reworded(text)
         })?;
         if mode == RegistryMode::Import {
             warn(

@@ -74,6 +74,10 @@ impl SchemaProposal {
             return Err(invalid("the name does not tell the schema's language; give --format"));
         };
         let text = read(&self.file).map_err(|why| invalid(&why.to_string()))?;
+        // An empty text is a valid Protobuf file, and would replace a subject's latest version.
+        if text.trim().is_empty() {
+            return Err(invalid("it is empty"));
+        }
         Ok(json!(Schema { format, text, references: self.reference.clone(), ..Schema::default() }))
     }
 

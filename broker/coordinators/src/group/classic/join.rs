@@ -62,14 +62,8 @@ impl JoiningMember {
 /// the id valid.
 fn member_id(prefix: &str, id: Uuid) -> Arc<str> {
     const PREFIX_BYTES_MAX: usize = MEMBER_ID_BYTES_MAX / 2;
-    let mut text = format!("{}-", ringlog_wire::text::prefix(prefix, PREFIX_BYTES_MAX));
-    for (place, byte) in id.0.iter().enumerate() {
-        if matches!(place, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        text.push_str(&format!("{byte:02x}"));
-    }
-    text.into()
+    let prefix = ringlog_wire::text::prefix(prefix, PREFIX_BYTES_MAX);
+    format!("{prefix}-{}", uuid::Uuid::from_bytes(id.0)).into()
 }
 
 /// Counts one more supporter of each protocol.

@@ -32,12 +32,11 @@ use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::JobQueue;
 use ringlog_storage::{CopyError, Disk, DiskError, DiskErrorKind, Log, LogCopy, StoredBatches};
+use ringlog_store::{LogMemory, LogMoveStep};
 use ringlog_wire::ErrorCode;
 
 use super::{LogManager, REOPEN_AFTER_MS, fence, take_out};
 use crate::context::Context;
-use crate::context::log_state::LogMoveStep;
-use crate::memory::pool::LogMemory;
 use crate::message::event::ShardEvent;
 use crate::message::{AfterCheckpoint, BusMessage, JobCompletion, LogMovePaths, MoveJob};
 
@@ -143,13 +142,13 @@ impl LogDirMoves {
         let Some(it) = self.running.get_mut(&topic_partition) else { return };
         let LogMoveStage::Settling(until) = it.stage else { return };
         let replica = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
-        let is_busy = replica.partition.has_waiters() || replica.partition.is_verifying();
+        let is_busy = replica.partition().has_waiters() || replica.partition().is_verifying();
         if is_busy && cx.reactor.now() < until {
             self.throttled_until = Some(cx.reactor.now() + THROTTLE_POLL);
             return;
         }
         it.stage = LogMoveStage::Draining;
-        replica.state.advance_move(LogMoveStep::Switching);
+        replica.advance_move(LogMoveStep::Switching);
         cx.logs.touch(it.log_key);
     }
 
@@ -169,8 +168,7 @@ impl LogDirMoves {
             }
             _ => None,
         };
-        let log_key =
-            log_key.filter(|it| cx.logs.get(*it).is_some_and(|it| !it.partition.log.is_failed()));
+        let log_key = log_key.filter(|it| cx.logs.get(*it).is_some_and(|it| !it.is_failed()));
         match self.running.get(&topic_partition) {
             Some(it) if it.stage.is_switching() || it.stage == LogMoveStage::Stuck => return false,
             Some(it)
@@ -198,7 +196,7 @@ impl LogDirMoves {
         assignment: DirAssignment,
         log_key: LogKey,
     ) -> bool {
-        let topic = &cx.logs.get(log_key).expect("it is in service").partition.topic;
+        let topic = &cx.logs.get(log_key).expect("it is in service").partition().topic;
         let names = LogMoveNames::new(&topic.name, topic_partition.index, random_uuid());
         let names = names.expect("a request for a topic with so long a name is refused");
         let route = LogMovePaths {
@@ -239,8 +237,8 @@ impl LogDirMoves {
             return false;
         }
         let replica = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
-        let segments = replica.partition.log.stored_segments();
-        let missing = replica.partition.log.size_bytes().saturating_sub(it.copy.bytes(&segments));
+        let segments = replica.partition().log.stored_segments();
+        let missing = replica.partition().log.size_bytes().saturating_sub(it.copy.bytes(&segments));
         if missing >= dirs.open[it.route.target].space.available() {
             let route = it.route.clone();
             self.cancel(cx, &route, &"the target has too little free space");
@@ -259,7 +257,7 @@ impl LogDirMoves {
         }
         if is_last {
             it.stage = LogMoveStage::Settling(cx.reactor.now() + SETTLING_MAX);
-            replica.state.advance_move(LogMoveStep::Settling);
+            replica.advance_move(LogMoveStep::Settling);
             return true;
         }
         it.stage = LogMoveStage::Copying;
@@ -281,7 +279,7 @@ impl LogDirMoves {
         it.stage = LogMoveStage::Idle;
         it.visit = None;
         // Without its log, the next poll gives the move up.
-        let Some(log) = cx.logs.get(it.log_key).map(|replica| &replica.partition.log) else {
+        let Some(log) = cx.logs.get(it.log_key).map(|replica| &replica.partition().log) else {
             return;
         };
         let segments = log.stored_segments();
@@ -323,7 +321,7 @@ impl LogDirMoves {
         };
         cx.shared.dirs.assignments().set_future(topic_partition, None);
         if let Some(replica) = cx.logs.get_mut(log_key) {
-            replica.state.abandon_move();
+            replica.abandon_move();
             cx.logs.touch(log_key);
         }
         // A job that is running does that when it has ended.
@@ -426,7 +424,7 @@ impl LogManager {
         let (topic_partition, end) = replica.report_offsets();
         let it = self.moves.running.get_mut(&topic_partition).expect("only a move drains a log");
         it.stage = LogMoveStage::Saving(None);
-        self.closed[replica.dir].switch(topic_partition, replica.partition);
+        self.closed[replica.dir()].switch(topic_partition, replica.into_partition());
         cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(vec![(topic_partition, end)]));
         cx.post(
             ShardId::FIRST,

@@ -1,22 +1,17 @@
 //! Takes an open log out of one shard's table, and puts it into that of another.
 
-use std::sync::Arc;
-
 use ringlog_metadata::{TopicPartition, names};
 use ringlog_partition::refused::ProducerOrder;
 use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::replica::{ManifestReconciliation, TieringState};
 use ringlog_partition::topics::PartitionLocation;
-use ringlog_storage::journal::JournalFences;
+use ringlog_store::{LogMoveStep, LogState, PortableLog};
 
 use super::{LogManager, lead_or_follow, remove_from_table};
 use crate::context::Context;
-use crate::context::log_state::{LogMoveStep, LogState};
-use crate::context::logs::LocalReplica;
-use crate::files::segment_file::SegmentFile;
 use crate::message::event::ShardEvent;
-use crate::message::handover::{HandedLog, PortableReplica};
+use crate::message::handover::HandedLog;
 
 const CHANGING_SHARD: LogState = LogState::Moving(LogMoveStep::ChangingShard);
 
@@ -36,7 +31,7 @@ impl LogManager {
             _ => return Err("its log is not open"),
         };
         let replica = cx.logs.get(log_key).ok_or("its log is not open")?;
-        let partition = &replica.partition;
+        let partition = replica.partition();
         let log = &partition.log;
         let assignment = cx.shared.dirs.assignments().get(topic_partition);
         let reconciliation = partition.tier.as_deref().map(TieringState::reconciliation);
@@ -48,7 +43,7 @@ impl LogManager {
             // The metadata that another shard would apply still makes this replica the leader.
             (partition.is_leader() != leads, "the broker has resigned"),
             (log.is_failed() || self.outages.contains(topic_partition), "its log is offline"),
-            (replica.state.is_removing(), "its log is being closed"),
+            (replica.state().is_removing(), "its log is being closed"),
             (is_reconciling, "its log is being compared with the bucket"),
             (log.is_cleaning(), "it is being compacted"),
             (partition.requested_truncation().is_some(), "it is being truncated"),
@@ -68,58 +63,42 @@ impl LogManager {
     /// has, and then takes the log out.
     pub fn release(cx: &mut Context<'_>, log_key: LogKey) -> Option<HandedLog> {
         let replica = cx.logs.get_mut(log_key)?;
-        let is_first_call = replica.state != CHANGING_SHARD;
-        replica.state.advance_move(LogMoveStep::ChangingShard);
-        if !replica.has_stored_for_move() || !replica.partition.is_quiet() {
+        let is_first_call = replica.state() != CHANGING_SHARD;
+        replica.advance_move(LogMoveStep::ChangingShard);
+        if !replica.has_stored_for_move() || !replica.partition().is_quiet() {
             // The next commit sees the new state, and writes what the log had left to its journal.
             if is_first_call {
                 cx.logs.touch(log_key);
             }
             return None;
         }
-        // Only this shard could give the memory of the chunks back to its pool.
-        replica.partition.log.evict(u64::MAX);
-        assert!(replica.partition.log.oldest_chunk().is_none(), "stored chunks can be evicted");
         // Until the handover ends, this shard's reads miss the log here, like those of the others.
         let nowhere = PartitionLocation::OtherShard(cx.metadata.shard);
-        let mut replica = remove_from_table(cx, log_key, nowhere)?.into_portable();
+        let mut replica = remove_from_table(cx, log_key, nowhere)?;
         let mut woken = PartitionProgress::default();
-        replica.partition.leave_shard(&mut woken);
+        replica.partition_mut().leave_shard(&mut woken);
         cx.emit(ShardEvent::Advanced(log_key, woken));
-        let dirs = cx.disk.dirs.iter_mut();
-        let fences = dirs.map(|dir| dir.fences.hand_over(replica.topic_partition)).collect();
-        Some(HandedLog { replica, fences, refusals: ProducerOrder::default() })
+        Some(HandedLog { log: cx.store().pack(replica), refusals: ProducerOrder::default() })
     }
 
     /// Lets a log go on whose move was given up.
     pub fn keep(cx: &mut Context<'_>, log_key: LogKey) {
         if let Some(replica) = cx.logs.get_mut(log_key)
-            && replica.state == CHANGING_SHARD
+            && replica.state() == CHANGING_SHARD
         {
-            replica.state.abandon_move();
+            replica.abandon_move();
             resume(cx, log_key);
         }
     }
 
     /// Puts a log into service that a shard with the same metadata has released, and returns its
-    /// new key. `fences` has an entry for each log directory.
-    pub fn take_over(
-        cx: &mut Context<'_>,
-        replica: PortableReplica,
-        fences: Vec<JournalFences>,
-    ) -> LogKey {
-        let PortableReplica { mut partition, topic_partition, dir, files, portable } = replica;
-        for (state, fences) in cx.disk.dirs.iter_mut().zip(fences) {
-            state.fences.take_over(fences);
-        }
-        let (rules, config) = cx.metadata.settings_of(&partition.topic.name);
-        partition.reconfigure(rules, config);
-        let mut replica = LocalReplica::new(topic_partition, dir, partition, portable);
-        replica.files.extend(files.into_iter().map(|(id, handle)| {
-            (id, SegmentFile { handle, _lease: Arc::clone(&cx.disk.handles.writing) })
-        }));
-        let log_key = cx.logs.insert(replica);
-        cx.reserve_descriptors(cx.logs.len());
+    /// new key.
+    pub fn take_over(cx: &mut Context<'_>, log: PortableLog) -> LogKey {
+        let log_key = cx.store().take_over(log);
+        let replica = cx.logs.get_mut(log_key).expect("the log was just added");
+        let topic_partition = replica.topic_partition();
+        let (rules, config) = cx.metadata.settings_of(&replica.partition().topic.name);
+        replica.partition_mut().reconfigure(rules, config);
         cx.shared.cluster.placement.moved(topic_partition, cx.metadata.shard);
         cx.shared.dirs.assignments().set_shard(topic_partition, cx.metadata.shard);
         lead_or_follow(cx, log_key);
@@ -132,7 +111,7 @@ impl LogManager {
 fn resume(cx: &mut Context<'_>, log_key: LogKey) {
     cx.logs.touch(log_key);
     let replica = cx.logs.get(log_key).expect("the log is in the table");
-    if let Some(leader) = replica.partition.followed() {
-        cx.emit(ShardEvent::Follow(replica.topic_partition, leader));
+    if let Some(leader) = replica.partition().followed() {
+        cx.emit(ShardEvent::Follow(replica.topic_partition(), leader));
     }
 }

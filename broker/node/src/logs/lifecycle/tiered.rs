@@ -13,11 +13,11 @@ use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::JobQueue;
 use ringlog_storage::RecoveryHint;
+use ringlog_store::LocalReplica;
 use ringlog_wire::ErrorCode;
 
 use super::LogManager;
 use crate::context::Context;
-use crate::context::logs::LocalReplica;
 use crate::message::JobCompletion;
 
 /// Whether the partition's topic has tiered storage that this broker cannot use.
@@ -92,9 +92,9 @@ impl LogManager {
 
     /// Closes the log of a withheld replica as a clean stop does. Nothing of it is in flight.
     pub(super) fn close_withheld(cx: &mut Context<'_>, replica: LocalReplica) {
-        let dir = replica.dir;
-        let topic_partition = replica.topic_partition;
-        let log = replica.partition.log;
+        let dir = replica.dir();
+        let topic_partition = replica.topic_partition();
+        let log = replica.into_partition().log;
         let mut disk = cx.shared.dirs.open[dir].blocking();
         cx.spawn(dir, JobQueue::Ordered, move || {
             JobCompletion::LogClosed(dir, topic_partition, log.close(&mut disk))

@@ -13,12 +13,12 @@ use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::JobQueue;
 use ringlog_storage::{AbortedTxnSearch, TxnIndexReadPlan};
+use ringlog_store::{FetchEntry, ReadQueue};
 use ringlog_wire::error::ErrorCode;
 
 use super::PendingFetches;
 use super::enough::end_of;
-use crate::context::Context;
-use crate::files::read::{FetchEntry, ReadQueue};
+use crate::context::{Context, LogStore};
 use crate::message::JobCompletion;
 
 /// The next step of a search.
@@ -29,7 +29,7 @@ impl PendingFetches {
     /// the search if an index must be read from the disk.
     pub fn add_aborted(
         &self,
-        cx: &Context<'_>,
+        logs: &LogStore,
         fetch: &PartitionFetch,
         location: Result<PartitionLocation, ErrorCode>,
         isolation: IsolationLevel,
@@ -43,13 +43,13 @@ impl PendingFetches {
         let mut search = AbortedTxnSearch::new(from, upto);
         let found = match location {
             Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
-                if cx.logs.get(log_key).is_some_and(|it| it.partition.log.is_outdated(&search)) {
+                if logs.get(log_key).is_some_and(|it| it.partition().log.is_outdated(&search)) {
                     // The records were left to the bucket during the read. The next fetch gets them
                     // from there, with their aborted transactions.
                     fetched.clear();
                     return None;
                 }
-                self.find_aborted(cx, log_key, &mut search)
+                self.find_aborted(logs, log_key, &mut search)
             }
             _ => Err(ErrorCode::NotLeaderOrFollower),
         };
@@ -63,12 +63,12 @@ impl PendingFetches {
 
     fn find_aborted(
         &self,
-        cx: &Context<'_>,
+        logs: &LogStore,
         log_key: LogKey,
         search: &mut AbortedTxnSearch,
     ) -> Result<Option<TxnIndexReadPlan>, ErrorCode> {
-        let replica = cx.logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        replica.partition.log.find_aborted(search).map_err(read_error)
+        let replica = logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        replica.partition().log.find_aborted(search).map_err(read_error)
     }
 
     /// Finds the aborted transactions for records that were read from files.
@@ -80,7 +80,7 @@ impl PendingFetches {
         let (fetch, location) = pending.fetches[at];
         let isolation = pending.isolation;
         let mut fetched = pending.results[at].clone();
-        let next = self.add_aborted(cx, &fetch, location, isolation, &mut fetched);
+        let next = self.add_aborted(cx.logs, &fetch, location, isolation, &mut fetched);
         if let Some(pending) = self.pending.get_mut(request) {
             pending.results[at] = fetched;
         }
@@ -106,7 +106,7 @@ impl PendingFetches {
         bytes: io::Result<Vec<u8>>,
     ) {
         let FetchEntry { request, pass, at } = entry_ref;
-        if let Some(log) = cx.logs.get(log_key).map(|replica| &replica.partition.log)
+        if let Some(log) = cx.logs.get(log_key).map(|replica| &replica.partition().log)
             && (log.is_outdated(&search) || log.is_retired(plan.file) || queue.has_raced(log))
         {
             // The segment may have been compacted, repaired or deleted since the search was
@@ -115,17 +115,15 @@ impl PendingFetches {
         }
         let taken = match (cx.logs.get_mut(log_key), bytes) {
             (None, _) => Err(ErrorCode::NotLeaderOrFollower),
-            (Some(replica), _) if replica.partition.log.is_failed() => {
-                Err(ErrorCode::KafkaStorageError)
-            }
+            (Some(replica), _) if replica.is_failed() => Err(ErrorCode::KafkaStorageError),
             (Some(replica), Ok(bytes)) => {
-                let log = &mut replica.partition.log;
+                let log = &mut replica.partition_mut().log;
                 log.load_aborted(&mut search, &plan, &bytes).map_err(read_error)
             }
             (Some(_), Err(_)) => Err(ErrorCode::KafkaStorageError),
         };
         let found = match taken {
-            Ok(false) => match self.find_aborted(cx, log_key, &mut search) {
+            Ok(false) => match self.find_aborted(cx.logs, log_key, &mut search) {
                 Ok(Some(plan)) => {
                     let next = (search, plan);
                     return read_index(cx, entry_ref, log_key, next);
@@ -161,7 +159,7 @@ impl PendingFetches {
 /// Reads the index that a search wants next, on the helper thread.
 pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: FetchEntry, log_key: LogKey, step: Next) {
     let (search, plan) = step;
-    let log = &cx.logs.get(log_key).expect("the log has just made the plan").partition.log;
+    let log = &cx.logs.get(log_key).expect("the log has just made the plan").partition().log;
     let path = log.dir().join(&plan.path);
     let queue = ReadQueue::choose(log, JobQueue::FileRead);
     let data = cx.log_dir(log_key).data.clone();

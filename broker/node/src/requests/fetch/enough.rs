@@ -30,7 +30,7 @@ impl PendingFetches {
         let mut entries = pending.fetches.iter().zip(&pending.results);
         // Only a fetch that may wait needs this look at all its logs.
         let is_stale = (awaits_bucket || !is_enough)
-            && entries.any(|((_, location), result)| !self.is_as_seen(cx, *location, result));
+            && entries.any(|((_, location), result)| !self.is_as_seen(cx.logs, *location, result));
         let has_content = pending.results.iter().any(|it| it.is_urgent() || it.bytes() > 0);
         FetchPassSummary { missed_logs, has_content, is_enough, awaits_bucket, is_stale }
     }
@@ -61,7 +61,7 @@ impl PendingFetch {
         let mut missed = MissedLogs::None;
         for ((fetch, location), result) in self.fetches.iter_mut().zip(&self.results) {
             if result.error == ErrorCode::NotLeaderOrFollower
-                && ((is_of_client && opening::follow_move(cx, fetch.from, location))
+                && ((is_of_client && opening::follow_move(cx.metadata, fetch.from, location))
                     || (opening::refresh_location(cx, fetch.from, location) && is_of_consumer))
             {
                 let is_away = *location == Ok(PartitionLocation::Opening)

@@ -9,12 +9,11 @@ use std::time::Instant;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::{FileId, ReadPlan};
+use ringlog_store::{ColdRead, READ_BYTES_MAX, ReadPurpose, SegmentKey, within_a_read};
 use ringlog_wire::batch::{BatchOutline, outlines};
 use ringlog_wire::error::ErrorCode;
 
-use crate::context::Context;
-use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadPurpose, within_a_read};
-use crate::files::read_cache::SegmentKey;
+use crate::context::{Context, LogStore};
 
 /// A read that may need several buffers.
 #[derive(Debug)]
@@ -41,13 +40,13 @@ impl LongRead {
     }
 
     /// Plans the read behind the batch `last`, unless another such batch would not fit.
-    fn next(&mut self, cx: &Context<'_>, last: &BatchOutline) -> Option<ColdRead> {
+    fn next(&mut self, logs: &LogStore, last: &BatchOutline) -> Option<ColdRead> {
         let ReadPurpose::Fetch { from, upto, bytes_max, .. } = &mut self.purpose else {
             return None;
         };
         *from = last.offsets.end;
         *bytes_max = bytes_max.checked_sub(last.bytes.end).filter(|it| *it >= last.bytes.len())?;
-        let plan = cx.logs.get(self.log_key)?.partition.log.read(*from, *upto, *bytes_max, true);
+        let plan = logs.get(self.log_key)?.partition().log.read(*from, *upto, *bytes_max, true);
         let plan =
             plan.ok().filter(|it| matches!(it, ReadPlan::Disk(it) if it.file == self.file))?;
         Some(ColdRead { log_key: self.log_key, purpose: self.purpose, plan: within_a_read(plan) })
@@ -71,7 +70,7 @@ impl LongRead {
             return LongReadProgress::Done(if is_first { result } else { Ok(self.slices) });
         };
         self.slices.extend(result.unwrap_or_default());
-        match self.next(cx, &last).filter(|_| cx.reactor.now() < deadline) {
+        match self.next(cx.logs, &last).filter(|_| cx.reactor.now() < deadline) {
             Some(next) => LongReadProgress::Read(self, Box::new(next)),
             None => LongReadProgress::Done(Ok(self.slices)),
         }

@@ -19,9 +19,10 @@ pub(super) fn admit(
 ) -> Result<FetchedPartition, ErrorCode> {
     let replica = cx.logs.live_mut(log_key);
     let replica = replica.ok_or(ErrorCode::NotLeaderOrFollower)?;
-    let partition = &mut replica.partition;
+    let partition_epoch = replica.partition_epoch();
+    let partition = replica.partition_mut();
     let mut result = FetchedPartition {
-        partition_epoch: replica.partition_epoch,
+        partition_epoch,
         high_watermark: partition.high_watermark(),
         last_stable: partition.last_stable_offset(),
         log_start: partition.log.log_start_offset(),

@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
+use ringlog_api::MetadataCache;
 use ringlog_api::fetch::{FetchedPartition, Groups, PartitionFetch, Planned, topic_name};
+use ringlog_budgets::account::MemoryCategory;
 use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::names::TOPIC_NAME_BYTES_MAX;
 use ringlog_metadata::{IsolationLevel, TopicPartition};
@@ -20,8 +22,7 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 
 use super::{FetchSessionMode, PendingFetch, PendingFetches, group};
-use crate::context::Context;
-use crate::memory::account::MemoryCategory;
+use crate::context::{Context, LogStore};
 
 /// Converts a partition's fetch result into the summary that the session tracks.
 fn seen(fetched: &FetchedPartition) -> PartitionReadState {
@@ -127,15 +128,19 @@ impl PendingFetches {
 
     /// The session's active partitions, which the next pass reads. Returns `None` if the session is
     /// gone.
-    pub(super) fn session_fetches(&self, cx: &Context<'_>, key: SessionKey) -> Option<Planned> {
+    pub(super) fn session_fetches(
+        &self,
+        metadata: &MetadataCache,
+        key: SessionKey,
+    ) -> Option<Planned> {
         let session = self.sessions.get(key)?;
         let mut names = Vec::new();
         let mut fetches = Vec::new();
         for (session_index, entry) in session.active() {
             let topic = if session.is_by_id() {
-                cx.metadata.topics.with_id(entry.topic.id)
+                metadata.topics.with_id(entry.topic.id)
             } else {
-                cx.metadata.topics.named(&entry.topic.name)
+                metadata.topics.named(&entry.topic.name)
             };
             let found = topic.and_then(|topic| topic.location(entry.index));
             let found = found.ok_or(if topic.is_none() && session.is_by_id() {
@@ -164,13 +169,13 @@ impl PendingFetches {
     /// counts as unchanged, because that shard watches it and reports any change.
     pub(super) fn is_as_seen(
         &self,
-        cx: &Context<'_>,
+        logs: &LogStore,
         location: Result<PartitionLocation, ErrorCode>,
         fetched: &FetchedPartition,
     ) -> bool {
         match location {
             Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
-                self.marks(cx, log_key) == Some(fetched.marks())
+                self.marks(logs, log_key) == Some(fetched.marks())
             }
             _ => true,
         }
@@ -215,7 +220,7 @@ impl PendingFetches {
             location
             && let Some(replica) = cx.logs.get_mut(log_key)
         {
-            replica.partition.watch_session(watcher);
+            replica.partition_mut().watch_session(watcher);
         }
     }
 
@@ -239,7 +244,7 @@ impl PendingFetches {
         let mut names = Vec::new();
         let is_stale = pending.machine.pass().is_some_and(|pass| pass.is_stale);
         for ((ask, location), fetched) in pending.fetches.iter().zip(results) {
-            let is_as_seen = !is_stale && self.is_as_seen(cx, *location, &fetched);
+            let is_as_seen = !is_stale && self.is_as_seen(cx.logs, *location, &fetched);
             let seen = seen(&fetched);
             let Some(session) = self.sessions.get_mut(key) else { continue };
             let Some(entry) = session.entry(ask.session_index) else { continue };

@@ -8,10 +8,10 @@
 //! more.
 
 use bytes::Bytes;
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
 use ringlog_shard::buf::ReceiveChunk;
 
 use crate::context::Context;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
 
 /// About what a copy and its entry in a message take, apart from the records.
 const COPY_OVERHEAD_BYTES: usize = 192;

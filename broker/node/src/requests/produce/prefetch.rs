@@ -2,10 +2,10 @@
 
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::prefetch;
+use ringlog_store::prefetch::{APPENDS_MAX, Appends, BYTES_MAX};
 use ringlog_wire::api::produce::RequestView;
 
 use crate::context::Context;
-use crate::context::prefetch::{APPENDS_MAX, Appends, BYTES_MAX, for_appends};
 use crate::message::ProducePart;
 
 /// Prefetches this shard's logs that a client's request names.
@@ -15,14 +15,14 @@ pub(super) fn for_request(cx: &Context<'_>, view: &RequestView<'_>, version: i16
         if view.topics().len() * named.partitions().len() == 1 {
             return;
         }
-        let Some(topic) = super::topic_of(cx, &named, version) else { return };
+        let Some(topic) = super::admit::topic_of(cx.metadata, &named, version) else { return };
         for partition in named.partitions().take(APPENDS_MAX - appends.len()) {
             if let Some(PartitionLocation::Leader(log_key)) = topic.location(partition.index) {
                 appends.push((log_key, partition.records.unwrap_or_default()));
             }
         }
     }
-    for_appends(cx.logs, &appends);
+    cx.logs.prefetch_for(&appends);
 }
 
 /// Prefetches the logs for the parts that another shard has forwarded. It also prefetches their
@@ -35,5 +35,5 @@ pub(super) fn for_parts(cx: &Context<'_>, parts: &[ProducePart]) {
             appends.push((log_key, records));
         }
     }
-    for_appends(cx.logs, &appends);
+    cx.logs.prefetch_for(&appends);
 }

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::{AckWaiter, VerificationGuard};
@@ -21,7 +22,6 @@ use super::{
     AppendParams, BatchStage, IncomingBatch, PendingProduces, count_refusal, fail_unacked, slow,
 };
 use crate::context::Context;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::message::event::TxnVerification;
 use crate::message::{BusMessage, CoordinatorCaller, ProduceOrigin, ProducedPartition};
 
@@ -137,7 +137,7 @@ impl PendingProduces {
             let replica = cx.logs.get(batch.log_key);
             let (producer_id, epoch) = batch.producer;
             let known =
-                replica.and_then(|it| it.partition.verifying(producer_id, epoch, batch.guard));
+                replica.and_then(|it| it.partition().verifying(producer_id, epoch, batch.guard));
             if let Some(earlier) = known.filter(|other| *other != key)
                 && let Some(pending) = self.verifications.get_mut(earlier)
                 && pending.transactional_id == transactional_id
@@ -146,7 +146,7 @@ impl PendingProduces {
                 continue;
             }
             if let Some(replica) = cx.logs.get_mut(batch.log_key) {
-                replica.partition.set_verifying(producer_id, epoch, batch.guard, Some(key));
+                replica.partition_mut().set_verifying(producer_id, epoch, batch.guard, Some(key));
             }
             asked.insert(batch.topic_partition);
             producer = Some(batch.producer);
@@ -197,7 +197,7 @@ impl PendingProduces {
                 code = ErrorCode::ConcurrentTransactions;
             }
             if let Some(replica) = cx.logs.get_mut(batch.log_key) {
-                replica.partition.set_verifying(producer_id, epoch, batch.guard, None);
+                replica.partition_mut().set_verifying(producer_id, epoch, batch.guard, None);
             }
             let stage = BatchStage::Verified(batch.log_key, batch.guard);
             let incoming = IncomingBatch { to: batch.topic_partition, waiter: batch.waiter, stage };

@@ -9,6 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ringlog_api::MetadataCache;
+use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
+use ringlog_budgets::turn::TurnTask;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::outcomes::LATE;
@@ -23,12 +26,9 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Codecs, INFLATED_BYTES_MAX};
 use ringlog_wire::error::ErrorCode;
 
-use super::{
-    AppendOutcome, AppendParams, BatchStage, IncomingBatch, PendingProduces, slow, transient_wait,
-};
+use super::append::transient_wait;
+use super::{AppendOutcome, AppendParams, BatchStage, IncomingBatch, PendingProduces, slow};
 use crate::context::Context;
-use crate::context::turn_budget::TurnTask;
-use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::memory::congestion;
 use crate::message::{CheckedBatch, JobCompletion};
 
@@ -149,7 +149,7 @@ impl AppendQueues {
             }
             _ => None,
         };
-        let Some(rules) = replica.map(|it| it.partition.rules) else {
+        let Some(rules) = replica.map(|it| it.partition().rules) else {
             self.unchecked.pop_front();
             self.blocked.push_back(topic_partition);
             return;
@@ -179,8 +179,8 @@ impl AppendQueues {
     }
 }
 
-fn name_of(cx: &Context<'_>, topic_partition: TopicPartition) -> String {
-    match cx.metadata.topics.with_id(topic_partition.topic) {
+fn name_of(metadata: &MetadataCache, topic_partition: TopicPartition) -> String {
+    match metadata.topics.with_id(topic_partition.topic) {
         Some(topic) => format!("the partition {}-{}", topic.name.name, topic_partition.index),
         None => "a deleted partition".into(),
     }
@@ -214,7 +214,7 @@ impl PendingProduces {
             cx.refused(
                 ExhaustedResource::BatchMemory,
                 ResponsibleParty::Client,
-                &name_of(cx, topic_partition),
+                &name_of(cx.metadata, topic_partition),
             );
             let why = "Too many batches are waiting to be decompressed or compressed.";
             let refusal = ProduceError::new(ErrorCode::RequestTimedOut, why);
@@ -323,7 +323,7 @@ impl PendingProduces {
         cx.refused(
             ExhaustedResource::DiskTime,
             ResponsibleParty::Broker,
-            &name_of(cx, topic_partition),
+            &name_of(cx.metadata, topic_partition),
         );
         let why = queue.reason.description().remedy;
         while let Some(held) = queue.pop() {
@@ -366,7 +366,7 @@ impl PendingProduces {
             }
             Err(refusal) => {
                 if refusal.is_over_allowance() {
-                    let name = name_of(cx, topic_partition);
+                    let name = name_of(cx.metadata, topic_partition);
                     let what = format_args!("a batch for {name} that decompresses to too much");
                     cx.refused(ExhaustedResource::FixedLimit, ResponsibleParty::Client, &what);
                 }
@@ -381,7 +381,9 @@ impl PendingProduces {
         for (topic_partition, queue) in &self.queues.by_partition {
             if let Some(first) = queue.verified.front().or(queue.others.front()) {
                 let waited = cx.reactor.now() - first.since;
-                waits::tally(&mut list, queue.reason, waited, || name_of(cx, *topic_partition));
+                waits::tally(&mut list, queue.reason, waited, || {
+                    name_of(cx.metadata, *topic_partition)
+                });
             }
         }
         list

@@ -45,7 +45,7 @@ pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure
     cluster.probe()?;
     cluster.create_topic("kept", "--partitions 3")?;
     let arguments =
-        format!("--topic kept --connections 3 --idempotent --verify --messages {RECORDS}");
+        format!("--topic kept --producers 3 --idempotent --verify --messages {RECORDS}");
     cluster.loadgen.run("produce", cluster.any_address(), &words(&arguments))?;
     damaged_leader(&mut cluster, promises)?;
     let none = Mistake::default;
@@ -126,7 +126,7 @@ fn expect_refusal(
 /// other replicas must keep theirs. Needs root, and a file system with `chattr +i`.
 fn damaged_leader(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
     cluster.create_topic("damaged", "--replica-assignment 1:2:3")?;
-    let arguments = format!("--topic damaged --connections 1 --acks all --messages {RECORDS}");
+    let arguments = format!("--topic damaged --producers 1 --acks all --messages {RECORDS}");
     cluster.loadgen.run("produce", cluster.any_address(), &words(&arguments))?;
     let segment = cluster.data(1).join("damaged-0/00000000000000000000.log");
     eventually(|| {

@@ -18,7 +18,7 @@ use super::harness::{Cluster, Kind, Options, Quorum, Topology, words};
 use super::{replicas, tools};
 use crate::promises::Promises;
 
-const LOAD: &str = "--topic load --connections 3 --message-bytes 500 --batch-messages 20 \
+const LOAD: &str = "--topic load --producers 3 --message-bytes 500 --batch-messages 20 \
     --rate 400 --idempotent --duration 43200 --timeout 120";
 /// How often a topic is created or deleted, so that the controllers have to use the disk too.
 const CHANGE_INTERVAL: Duration = Duration::from_secs(20);

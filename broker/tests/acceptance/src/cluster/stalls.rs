@@ -130,7 +130,7 @@ fn election_under_load(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Re
     }
     cluster.reassignment("--execute", &targets)?;
     let load = "--topic loaded --acks 1 --batch-messages 10 --partitions-per-request 600 \
-                --connections 1 --inflight 2 --rate 200000 --duration 120";
+                --producers 1 --inflight 2 --rate 200000 --duration 120";
     let mut command = cluster.loadgen.command("produce", cluster.address(1), &words(load));
     let load = Running::start(&mut command)?;
     sleep(Duration::from_secs(3));

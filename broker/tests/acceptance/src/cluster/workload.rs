@@ -36,7 +36,7 @@ const PROCESSOR: &str =
 const TRANSFERS_PER_SECOND: u64 = 5;
 /// Enough for twelve hours.
 const TRANSFERS: u64 = TRANSFERS_PER_SECOND * 12 * 3600;
-const BULK: &str = "--topic bulk --connections 1 --message-bytes 500 --batch-messages 20 \
+const BULK: &str = "--topic bulk --producers 1 --message-bytes 500 --batch-messages 20 \
     --rate 200 --idempotent --verify --duration 43200 --timeout 120 --ack-log";
 const HEAP_MIB: u32 = 128;
 /// Clients bootstrap from the brokers up to this id, since a migration replaces the first three.

@@ -66,7 +66,7 @@ fn beside(
     arguments: &str,
 ) -> Result<(Report, Report), Failure> {
     let seconds = harness.pace.seconds + 4.0;
-    let common = "--topic greedy --partitions 1 --connections 1 --inflight 64";
+    let common = "--topic greedy --partitions 1 --producers 1 --inflight 64";
     let arguments = format!("{common} --duration {seconds} {arguments}");
     let command = harness.loadgen.command("produce", setup.address(), &words(&arguments));
     let greedy = Running::start(&mut process::at_idle_priority(&command))?;
@@ -78,7 +78,7 @@ fn beside(
 /// Runs many connections, each with one small request in flight.
 fn busy(harness: &Harness<'_>, setup: &Setup<'_>) -> Result<Report, Failure> {
     let arguments = format!(
-        "--topic busy --partitions 4 --connections {} --inflight 1 --message-bytes 100 \
+        "--topic busy --partitions 4 --producers {} --inflight 1 --message-bytes 100 \
          --batch-messages 1 --warmup 1 --duration {}",
         harness.pace.active_connections, harness.pace.seconds
     );

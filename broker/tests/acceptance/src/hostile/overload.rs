@@ -81,7 +81,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
 
 /// Measures the broker's maximum messages per second, with a closed loop of small requests.
 fn capacity(harness: &mut Harness<'_>, setup: &Setup<'_>) -> Result<f64, Failure> {
-    let common = ["--topic", "capacity", "--connections", "4", "--inflight", "8"];
+    let common = ["--topic", "capacity", "--producers", "4", "--inflight", "8"];
     let time = ["--duration", "2", "--warmup", "0.5"];
     let arguments = [&common[..], &SMALL, &time].concat();
     let report = harness.loadgen.run("produce", setup.address(), &arguments)?;
@@ -103,7 +103,7 @@ fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<
         [("small", "256", "64", SMALL), ("large", "32", "8", LARGE)]
     {
         let load = format!(
-            "--topic {topic} --connections {connections} --inflight {inflight} --rate {rate} \
+            "--topic {topic} --producers {connections} --inflight {inflight} --rate {rate} \
              --duration {seconds} --drain 0 --verify --acks all"
         );
         let mut command = harness.loadgen.command("produce", setup.address(), &words(&load));

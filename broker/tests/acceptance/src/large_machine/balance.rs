@@ -47,7 +47,7 @@ pub fn start(
 pub fn run(workspace: &Workspace, broker: SocketAddr, arguments: &str) -> Result<Running, Failure> {
     let mut command = tethered("");
     command.arg(workspace.binaries().join("ringlog-loadgen")).arg("run");
-    Running::start(command.args(words(arguments)).args(["--bootstrap", &broker.to_string()]))
+    Running::start(command.args(words(arguments)).args(["--bootstrap-server", &broker.to_string()]))
 }
 
 /// Runs `ringlog cluster` with these `arguments`.

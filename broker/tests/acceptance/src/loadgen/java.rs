@@ -123,7 +123,8 @@ fn run_generator(
     seconds: u32,
 ) -> Result<Value, Failure> {
     let line = format!(
-        "run {workload} --bootstrap {address} --topic {workload} --append --producers {producers} \
+        "run {workload} --bootstrap-server {address} --topic {workload} --append \
+         --producers {producers} \
          --rate {rate} --groups 1 --commit-ms 0 --warmup 2 --duration {seconds} \
          --cpus {LOAD_CPU} --json"
     );

@@ -26,7 +26,7 @@ use crate::promises::Promises;
 /// 1, 10 and 100 consumers divide these partitions evenly.
 const PARTITIONS: u32 = 10;
 /// The jobs have 100 bytes, and come in batches of 100.
-const FILL: &str = "--topic jobs --connections 1 --message-bytes 100 --batch-messages 100 \
+const FILL: &str = "--topic jobs --producers 1 --message-bytes 100 --batch-messages 100 \
     --partitions-per-request 10 --warmup 0 --messages";
 /// The jobs of one request of [`FILL`]. The size of a round is a multiple of this.
 const REQUEST_JOBS: u64 = 1000;

@@ -28,7 +28,7 @@ const PLAIN_REQUESTS: usize = 8;
 const PLAIN_OBJECTS: usize = 200;
 /// The producer sends 1,000 requests a second. It sleeps between them, because it would otherwise
 /// take a whole core from the broker, the S3 server and the consumer.
-const PRODUCER: &str = "--connections 1 --batch-messages 10 --rate 10k --warmup 1 --spin-micros 0";
+const PRODUCER: &str = "--producers 1 --batch-messages 10 --rate 10k --warmup 1 --spin-micros 0";
 
 /// What to measure.
 #[derive(Clone, Copy)]

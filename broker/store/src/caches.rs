@@ -1,0 +1,120 @@
+//! Makes room in the caches, and keeps indexes within their share of `--memory`.
+//!
+//! The first access to a page can cost more CPU than producing into it, so a thread pre-faults the
+//! pool while the core is idle. If the operator has set `--memory`, that memory is claimed from the
+//! start. The default is only a guess at what the machine can spare, so then the pool is claimed as
+//! the caches grow. On a core without idle time, the cache of written records grows only to a part
+//! of the pool; see [`avoid_page_faults`].
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use ringlog_budgets::account::MemoryCategory;
+use ringlog_partition::slab::LogKey;
+
+use crate::context::Context;
+use crate::files::read::{READ_BYTES_MAX, READING_SHARE};
+use crate::message::StoreMessage;
+use crate::replica::LocalReplica;
+
+/// A pool of at most this many bytes is always claimed as it is used. Its page faults add up to a
+/// fraction of a second, and small brokers often share their machine.
+pub const SMALL_POOL_BYTES: usize = 256 << 20;
+
+/// While consumers miss the cache, written records may take one in this many bytes of the pool,
+/// even if that costs page faults.
+const BUSY_SHARE: usize = 4;
+
+/// How long a read from the disk counts as a sign that the cache is too small.
+const MISS_COUNTS_FOR: Duration = Duration::from_secs(60);
+
+/// A segment is rolled to free index memory only if its indexes take at least this many bytes. At
+/// Kafka's default index interval, such a segment has at least 5 MiB. Without this minimum, a shard
+/// with many logs would create tiny files.
+const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
+
+/// Evicts written records until `bytes` of pre-faulted memory are free. It always keeps
+/// [`SMALL_POOL_BYTES`] of them, or [`BUSY_SHARE`] of the pool if somebody has recently had to read
+/// from the disk.
+///
+/// Pre-faulted memory runs out only if the core has no idle time. A shard that then takes the page
+/// faults itself writes at 0.4 of its rate on a virtual machine (`perf/DECISIONS.md`).
+pub fn avoid_page_faults(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) {
+    let has_missed = cx.disk.read_at.is_some_and(|at| cx.reactor.now() < at + MISS_COUNTS_FOR);
+    let pool = cx.reactor.pool();
+    let wanted = if has_missed { pool.budget_bytes() / BUSY_SHARE } else { 0 };
+    let kept = SMALL_POOL_BYTES.max(wanted) + cx.logs.held_bytes as usize;
+    while !pool.has_touched_capacity(bytes)
+        && pool.used_bytes() - pool.reading_bytes() > kept
+        && cx.logs.evict_oldest()
+    {}
+}
+
+/// Makes room for a read of `bytes`, and says whether it may begin. A large read needs no more free
+/// memory than one read buffer, and overdraws the budget with the rest.
+pub fn may_read(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) -> bool {
+    let now_ms = cx.reactor.steady_ms();
+    let pool = cx.reactor.pool();
+    let budget = pool.budget_bytes();
+    let share = budget / READING_SHARE;
+    while pool.reading_bytes() + bytes > share
+        && (cx.downloads.evict(now_ms) || cx.disk.read_cache.evict(budget, None))
+    {}
+    let needed = bytes.min(READ_BYTES_MAX);
+    let may_begin = pool.reading_bytes() + needed <= share
+        && (cx.reclaim_memory(bytes) || cx.reactor.pool().free_bytes() >= needed);
+    cx.disk.has_begun_reads |= may_begin;
+    cx.disk.has_delayed_reads |= !may_begin;
+    may_begin
+}
+
+/// Once a tick: brings indexes back within their budget.
+pub fn limit_indexes(cx: &mut Context<'_, impl StoreMessage>) {
+    evict_indexes(cx, None);
+    // Active segments leave a quarter of the budget to the closed ones that consumers read.
+    let allowed = cx.account.limit(MemoryCategory::Indexes) / 4 * 3;
+    if cx.logs.index_bytes <= allowed || cx.is_stopping {
+        return;
+    }
+    let size =
+        |(log_key, it): (LogKey, &LocalReplica)| (log_key, it.partition.log.active_index_bytes());
+    let mut active: Vec<_> = partitions(cx).map(size).collect();
+    let mut total: usize = active.iter().map(|(_, bytes)| bytes).sum();
+    active.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    for (log_key, bytes) in active {
+        if total <= allowed || bytes < ROLL_INDEX_BYTES_MIN {
+            break;
+        }
+        cx.logs.get_mut(log_key).expect("it is listed").partition.log.roll_now();
+        cx.logs.touch(log_key);
+        total -= bytes;
+    }
+}
+
+/// Counts all indexes. Beyond the budget, drops those of closed segments, beginning with the log
+/// that was least recently read from the disk.
+pub fn evict_indexes(cx: &mut Context<'_, impl StoreMessage>, spared: Option<LogKey>) {
+    let budget = cx.account.limit(MemoryCategory::Indexes);
+    cx.logs.review();
+    let mut total = cx.logs.index_bytes;
+    if total > budget {
+        let mut logs: Vec<_> =
+            partitions(cx).map(|(log_key, replica)| (replica.portable.read_at, log_key)).collect();
+        logs.sort_unstable();
+        for (_, log_key) in logs.into_iter().filter(|(_, log_key)| Some(*log_key) != spared) {
+            total -= cx.logs.get_mut(log_key).expect("it is listed").partition.log.evict_indexes();
+            // Some room is left, so that the next loads need not walk over all logs.
+            if total <= budget - budget / 16 {
+                break;
+            }
+        }
+        cx.logs.review();
+    }
+}
+
+fn partitions<'a>(
+    cx: &'a Context<'_, impl StoreMessage>,
+) -> impl Iterator<Item = (LogKey, &'a LocalReplica)> {
+    let logs = &*cx.logs;
+    logs.keys().filter_map(|log_key| Some((log_key, logs.live(log_key)?)))
+}
