@@ -219,7 +219,11 @@ fn every_file_of_the_pages_is_served() {
         let on_disk = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("console/web{path}"));
         let Ok(entries) = on_disk.read_dir() else {
             let status = node.send(&format!("GET /console{path}"), OWN, "").status;
-            return assert_eq!(status == 200, !path.ends_with(".md"), "{path}");
+            return assert_eq!(
+                status == 200,
+                !path.ends_with(".md") && !path.ends_with(".d.ts"),
+                "{path}"
+            );
         };
         for entry in entries {
             check(node, &format!("{path}/{}", entry.unwrap().file_name().display()));
