@@ -1,6 +1,7 @@
 //! The syntax of all `*.properties` files, which is that of `java.util.Properties.load`.
 //!
 //! The file is ISO 8859-1, as it is for Kafka, so that a path means the same directory for both.
+//! The crate `java-properties` does not fit: it reads Windows-1252, and refuses escaped surrogates.
 
 use std::iter::Peekable;
 use std::str::Chars;

@@ -16,7 +16,7 @@
 //! | `tier` | uploads to the bucket, and reads from it |
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
 //! | `logs` | opening, checkpointing, moving and closing logs; retention and compaction |
-//! | `context` | the state that all components above share, such as the [store](ringlog_store) of logs |
+//! | `context` | what all components above share, such as the [store](ringlog_store) of logs |
 //! | `message` | what the components tell each other, within a shard and between threads |
 //! | `memory` | what slow consumers and waiting producers may hold; loans between shards |
 //!
