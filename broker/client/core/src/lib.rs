@@ -6,7 +6,7 @@
 //! | [`BrokerAddresses`] | Which broker to ask next, if any will do (KIP-899). |
 //! | [`NameLookup`] | When to look a name up, and which of its addresses to use (KIP-302). |
 //! | [`Retries`] | How long to wait after a failure (KIP-144, KIP-580). |
-//! | [`ClientConnection`] | Versions, logins and their renewal (KIP-368), and throttling (KIP-219). |
+//! | [`ClientConnection`] | Versions, logins, their renewal (KIP-368), and throttling (KIP-219). |
 //! | [`FrameBuffer`] | Where a response ends. |
 //! | [`Leaders`] | Who leads a partition, although some brokers lag behind (KIP-320). |
 //! | [`FetchSession`] | Which partitions a fetch has to name (KIP-227). |
@@ -23,6 +23,8 @@ mod fetch_session;
 mod frames;
 mod leaders;
 mod lookup;
+#[cfg(test)]
+mod tests;
 
 pub use self::addresses::{BrokerAddresses, advertised_address};
 pub use self::backoff::{Backoff, Retries};
