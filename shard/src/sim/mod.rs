@@ -31,7 +31,8 @@ use std::time::{Duration, Instant};
 pub use disk::DiskFault;
 pub use machine::{Crash, Machine, MachineDisk};
 pub use net::{
-    CLIENT_IP, cut, partition, refuse, set_bandwidth, set_distance, set_name, set_network,
+    CLIENT_IP, cut, partition, refuse, set_bandwidth, set_distance, set_lookup_delay, set_name,
+    set_network,
 };
 pub(crate) use net::{Socket, look_up, own_ip};
 pub(crate) use process::{Helper, background, start_shards};

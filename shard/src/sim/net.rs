@@ -37,6 +37,8 @@ pub(super) struct Network {
     bottlenecks: BTreeMap<(IpAddr, IpAddr), Bottleneck>,
     /// The address of each host name.
     names: BTreeMap<String, IpAddr>,
+    /// What each lookup takes in addition to its round trip.
+    lookup_delay: Micros,
     /// The send window: how many bytes a shard may send on a connection that its peer has not read.
     pub(super) window_bytes: usize,
 }
@@ -97,6 +99,7 @@ impl Network {
             distances: BTreeMap::new(),
             bottlenecks: BTreeMap::new(),
             names: BTreeMap::new(),
+            lookup_delay: 0,
             latency: random.pick(&[20, 200, 2000]),
             window_bytes: random.pick(&[8 << 10, 64 << 10, 4 << 20]),
         }
@@ -132,10 +135,16 @@ pub fn set_name(host: &str, ip: Option<IpAddr>) {
     });
 }
 
+/// Makes each lookup of a host name take `delay` longer.
+pub fn set_lookup_delay(delay: Duration) {
+    with(|world| world.net.lookup_delay = delay.as_micros() as Micros);
+}
+
 /// Simulates [`crate::net::look_up`].
 pub(crate) fn look_up(host: String, port: u16, done: impl FnOnce(Vec<SocketAddr>) + 'static) {
     let found = with(|world| world.net.names.get(&host).map(|ip| SocketAddr::new(*ip, port)));
-    let latency = with(|world| world.random.latency(2 * world.net.latency));
+    let latency =
+        with(|world| world.random.latency(2 * world.net.latency) + world.net.lookup_delay);
     super::process::execute_at(NOW.get() + latency, move || done(Vec::from_iter(found)));
 }
 

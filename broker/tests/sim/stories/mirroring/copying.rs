@@ -1,5 +1,7 @@
 //! A copy follows its source, and stops without harm when the source goes wrong.
 
+use std::time::Duration;
+
 use ringlog_metadata::mirror::{EPOCH_GAP, MirrorChange};
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
@@ -284,4 +286,29 @@ fn random_changes_of_the_responses_harm_no_broker() {
             }
         });
     }
+}
+
+/// Mirrors a source whose brokers have host names. Each lookup takes `delay`.
+fn copy_with_slow_lookups(delay: Duration) {
+    tell(Modern, async move |mirrored| {
+        mirrored.source.use_names();
+        sim::set_lookup_delay(delay);
+        mirrored.create(&[]).await;
+        mirrored.await_copy().await;
+        // The source's other broker takes over, and its name has not been looked up yet.
+        mirrored.source.log(0).elect();
+        mirrored.source.log(0).write(20);
+        mirrored.await_copy().await;
+        mirrored.assert_equal().await;
+    });
+}
+
+#[test]
+fn a_source_whose_lookups_take_300_milliseconds_is_copied() {
+    copy_with_slow_lookups(Duration::from_millis(300));
+}
+
+#[test]
+fn a_source_whose_lookups_take_3_seconds_is_copied() {
+    copy_with_slow_lookups(seconds(3));
 }

@@ -66,7 +66,7 @@ impl Mirrored {
     /// `settings`.
     async fn create(&self, settings: &'static [(&str, &str)]) {
         let options = MirrorOptions {
-            source: Some(source::address(0).to_string()),
+            source: Some(self.source.advertised(0).to_string()),
             topics: Some(TOPIC.into()),
             replication_factor: Some(3),
             ..MirrorOptions::default()

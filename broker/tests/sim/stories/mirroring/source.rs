@@ -25,7 +25,7 @@ use ringlog_wire::api::metadata::{
 };
 use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::message::Message;
-use ringlog_wire::{ErrorCode, Reader, Uuid, frame};
+use ringlog_wire::{Address, ErrorCode, Reader, Uuid, frame};
 
 use super::TOPIC;
 use super::log::SourceLog;
@@ -53,6 +53,8 @@ pub struct Source {
     pub cluster_id: RefCell<String>,
     topic_id: Cell<Uuid>,
     is_topic_deleted: Cell<bool>,
+    /// Whether the brokers advertise host names, and not IP addresses.
+    has_names: Cell<bool>,
     /// While this is set, the brokers close every connection.
     pub is_down: Cell<bool>,
     pub tampering: RefCell<Option<Tampering>>,
@@ -75,6 +77,7 @@ impl Source {
             cluster_id: RefCell::new("source".into()),
             topic_id: Cell::new(Uuid([1; 16])),
             is_topic_deleted: Cell::new(false),
+            has_names: Cell::new(false),
             is_down: Cell::new(false),
             tampering: RefCell::new(None),
             logs: (0..partitions).map(|_| RefCell::default()).collect(),
@@ -84,6 +87,22 @@ impl Source {
             sim::spawn(source.clone().listen(broker));
         }
         source
+    }
+
+    /// Gives each broker a host name, which it advertises from now on.
+    pub fn use_names(&self) {
+        self.has_names.set(true);
+        for broker in 0..2 {
+            sim::set_name(&self.advertised(broker).host, Some(address(broker).ip()));
+        }
+    }
+
+    /// Where clients are told to find a broker.
+    pub fn advertised(&self, broker: i32) -> Address {
+        let socket = address(broker);
+        let host =
+            if self.has_names.get() { format!("source-{broker}") } else { socket.ip().to_string() };
+        Address { host, port: socket.port() }
     }
 
     pub fn partitions(&self) -> std::ops::Range<i32> {
@@ -193,7 +212,7 @@ impl Source {
         assert!(!request.allow_auto_topic_creation, "a mirror must not create a topic there");
         let brokers = (0..2).map(|node_id| MetadataResponseBroker {
             node_id,
-            host: address(node_id).ip().to_string(),
+            host: self.advertised(node_id).host,
             port: address(node_id).port().into(),
             rack: None,
         });
