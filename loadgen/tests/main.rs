@@ -11,6 +11,7 @@ mod broker;
 mod cli;
 mod faults;
 mod files;
+mod logins;
 mod search;
 mod truth;
 mod workloads;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use ringlog_wire::api::{
     self, add_partitions_to_txn as add, api_versions, create_topics, delete_groups, delete_topics,
     describe_configs, describe_log_dirs, end_txn, fetch, find_coordinator, init_producer_id,
-    list_offsets, metadata, offset_commit, produce,
+    list_offsets, metadata, offset_commit, produce, sasl_authenticate, sasl_handshake,
 };
 use ringlog_wire::batch::{self, Batch, Codecs, TransactionEnd};
 use ringlog_wire::header::{self, RequestHeader};
@@ -19,6 +19,9 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid, frame};
 
 const TOPIC_ID: Uuid = Uuid([9; 16]);
+/// How many requests a login serves after its lifetime. They may have been sent in time, on a
+/// machine that then stalled. A client must have fewer in flight.
+const LATE_REQUESTS_MAX: usize = 4;
 
 /// The broker's data, and statistics about the requests that it has received.
 #[derive(Default)]
@@ -60,6 +63,53 @@ pub struct State {
     pub widths: BTreeSet<usize>,
     /// The versions of Produce and AddPartitionsToTxn that clients used.
     pub versions: BTreeSet<(&'static str, i16)>,
+    /// `connections.max.reauth.ms`. If it is set, the nodes demand a login, and accept any.
+    pub login_lifetime: Option<Duration>,
+    /// The number of connections that the nodes have accepted.
+    pub connections: usize,
+    /// The number of logins that have followed another one on their connection.
+    pub renewals: usize,
+    /// The APIs that were served under such a login.
+    pub served_after_renewal: BTreeSet<&'static str>,
+    /// The number of connections that were closed because they had no valid login.
+    pub lapsed_logins: usize,
+}
+
+/// The logins of one connection.
+#[derive(Default)]
+struct Session {
+    logins: usize,
+    /// The lifetime counts from the first request after the login, so that a client loses nothing
+    /// by reading the login's response late.
+    first_request: Option<Instant>,
+    late_requests: usize,
+}
+
+impl Session {
+    /// Whether a request that has arrived `at` this time is served.
+    fn admit(&mut self, state: &mut State, api: &api::Api, at: Instant) -> bool {
+        let Some(lifetime) = state.login_lifetime else { return true };
+        match *api {
+            api_versions::API | sasl_handshake::API => {}
+            sasl_authenticate::API => {
+                state.renewals += usize::from(self.logins > 0);
+                *self = Session { logins: self.logins + 1, ..Session::default() };
+            }
+            _ => {
+                if at > *self.first_request.get_or_insert(at) + lifetime {
+                    self.late_requests += 1;
+                }
+                if self.logins == 0 || self.late_requests > LATE_REQUESTS_MAX {
+                    state.lapsed_logins += 1;
+                    return false;
+                }
+                if self.logins > 1 {
+                    state.served_after_renewal.insert(api.name);
+                }
+            }
+        }
+        true
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -152,6 +202,7 @@ impl Broker {
     /// One thread notes when each request arrives, and another one answers.
     fn accept(&self, mut stream: TcpStream) {
         stream.set_nodelay(true).unwrap();
+        self.state().connections += 1;
         let node = self.clone();
         let mut input = stream.try_clone().unwrap();
         let (sender, requests) = std::sync::mpsc::channel();
@@ -161,20 +212,24 @@ impl Broker {
             }
         });
         std::thread::spawn(move || {
-            requests
-                .iter()
-                .try_for_each(|(at, content)| stream.write_all(&node.serve(at, &content)?).ok());
+            let mut session = Session::default();
+            requests.iter().try_for_each(|(at, content)| {
+                stream.write_all(&node.serve(&mut session, at, &content)?).ok()
+            });
             stream.shutdown(Shutdown::Both)
         });
     }
 
     /// The bytes that answer a request, or `None` to close the connection.
-    fn serve(&self, mut at: Instant, content: &[u8]) -> Option<Vec<u8>> {
+    fn serve(&self, session: &mut Session, mut at: Instant, content: &[u8]) -> Option<Vec<u8>> {
         let prefix = header::parse_prefix(content).unwrap();
         let api = api::find(prefix.key).unwrap();
         let mut state = self.state();
         if self.id == self.alive(&state) {
             return (state.failure?.1 == Failure::Hangs).then(Vec::new);
+        }
+        if !session.admit(&mut state, api, at) {
+            return None;
         }
         if [produce::API, fetch::API].contains(api) {
             state.first_produce = state.first_produce.or((*api == produce::API).then_some(at));
@@ -223,8 +278,23 @@ fn respond(node: &Broker, api: &api::Api, version: i16, body: &[u8], out: &mut V
         delete_groups => delete_group,
         describe_configs => settings,
         describe_log_dirs => directories,
+        sasl_handshake => handshake,
+        sasl_authenticate => authenticate,
     }
     *api != produce::API || produce::RequestView::parse(version, body).unwrap().acks() != 0
+}
+
+fn handshake(_: &Broker, _: i16, _: sasl_handshake::SaslHandshakeRequest) -> impl Message {
+    sasl_handshake::SaslHandshakeResponse::default()
+}
+
+fn authenticate(
+    node: &Broker,
+    _: i16,
+    _: sasl_authenticate::SaslAuthenticateRequest,
+) -> impl Message {
+    let session_lifetime_ms = node.state().login_lifetime.unwrap().as_millis() as i64;
+    sasl_authenticate::SaslAuthenticateResponse { session_lifetime_ms, ..Default::default() }
 }
 
 fn create(node: &Broker, _: i16, mut request: create_topics::CreateTopicsRequest) -> impl Message {
