@@ -222,6 +222,17 @@ fn an_id_is_not_given_out_again_after_the_topic_was_deleted() {
 }
 
 #[test]
+fn an_id_of_another_registry_is_not_given_out_again_after_the_topic_was_deleted() {
+    let node = Launch { flags: "--shards 1 --memory 128M", ..Launch::default() }.start();
+    let mut client = node.client();
+    let topic = client.try_create_with(TOPIC, 1, &[COMPACT]).unwrap();
+    client.append(&topic, 0, stored("foreign", Some(7)));
+    assert_has(&insist(node.http(), "GET /schemas/ids/7", ""), "foreign");
+    client.delete(TOPIC);
+    assert_eq!(register(node.http(), "own", &fixed("own")), 8);
+}
+
+#[test]
 #[ignore = "takes seconds"]
 fn a_tombstone_counts_although_compaction_has_removed_it_unread() {
     let broker = start();
