@@ -191,7 +191,7 @@ impl Connection {
             let timeout = self.stream.socket.read_timeout().ok().flatten();
             let pause = until.saturating_duration_since(now());
             std::thread::sleep(pause.min(timeout.unwrap_or(pause)));
-            readiness = self.protocol.poll(now(), &mut self.output);
+            readiness = self.protocol.poll(now().max(until), &mut self.output);
         }
         if readiness == Readiness::Busy {
             self.finish_handshake()?;

@@ -19,12 +19,13 @@ pub struct BrokerAddresses<A> {
     advertised: BTreeMap<i32, A>,
     /// The address that has last answered, or the one after the last that has failed.
     preferred: Option<A>,
+    failures: usize,
 }
 
 impl<A: Clone + Ord> BrokerAddresses<A> {
     /// A cluster of which only the configured addresses are known.
     pub fn new(bootstrap: Vec<A>) -> BrokerAddresses<A> {
-        BrokerAddresses { bootstrap, advertised: BTreeMap::new(), preferred: None }
+        BrokerAddresses { bootstrap, advertised: BTreeMap::new(), preferred: None, failures: 0 }
     }
 
     /// The advertised addresses by the brokers' ids.
@@ -60,5 +61,12 @@ impl<A: Clone + Ord> BrokerAddresses<A> {
     /// Puts the first candidate last.
     pub fn failed(&mut self) {
         self.preferred = self.candidates().into_iter().nth(1);
+        self.failures += 1;
+    }
+
+    /// How often all candidates have failed in turn. Each round should try another IP address of
+    /// each name.
+    pub fn rounds(&self) -> usize {
+        self.failures / self.candidates().len().max(1)
     }
 }

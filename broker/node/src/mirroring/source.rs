@@ -242,6 +242,7 @@ impl SourceCluster {
                 && let Some(address) = self.addresses.candidates().into_iter().next()
             {
                 self.metadata.aim(cx, address, security);
+                self.metadata.link.attempt = self.addresses.rounds();
             }
         }
         if self.metadata.poll(cx, is_due)? {

@@ -47,6 +47,7 @@ fn each_bootstrap_address_gets_its_turn_and_the_one_that_answers_stays_first() {
     let mut client = Client::new(Cluster::of(3), &["broker-2", "broker-1", "broker-3"]);
     client.cluster.brokers.clear();
     assert_eq!(fail(&mut client, 6), ["2", "1", "3", "2", "1", "3"]);
+    assert_eq!(client.addresses.rounds(), 2);
     client.cluster.start(3);
     client.connect();
     assert_eq!(client.cluster.take_events("connect to 10.0.0."), ["2", "1", "3"]);

@@ -52,6 +52,15 @@ fn a_stale_broker_is_not_believed() {
 }
 
 #[test]
+fn a_stale_broker_takes_no_partition_away() {
+    let mut client = client();
+    ask(&mut client, 2, 7, &[(2, 5), (2, 5)]);
+    assert_eq!(ask(&mut client, 1, 7, &[(1, 4)]), Unchanged);
+    assert_eq!(ask(&mut client, 1, 7, &[(1, 4), (1, 0)]), Unchanged);
+    assert_eq!(believed(&client), [(2, 5), (2, 5)]);
+}
+
+#[test]
 fn each_partition_of_a_response_is_judged_by_itself() {
     let mut client = client();
     ask(&mut client, 2, 7, &[(2, 5), (2, 5)]);
