@@ -293,6 +293,11 @@ fn measure(
     Ok(report)
 }
 
+/// The kernel's settings that a report names if the brokers are local. The first two decide when
+/// Linux writes the page cache back, and so shape Kafka's tail latency. BBR slows local consumers.
+const HOST_SETTINGS: [&str; 3] =
+    ["vm.dirty_background_bytes", "vm.dirty_expire_centisecs", "net.ipv4.tcp_congestion_control"];
+
 /// Adds to the report what a comparison has to know about the run's conditions.
 fn read_back(options: &RunOptions, cluster: &Cluster, probe: &UsageProbe, report: &mut RunReport) {
     let described = cluster.describe_topic();
@@ -300,10 +305,10 @@ fn read_back(options: &RunOptions, cluster: &Cluster, probe: &UsageProbe, report
     let cpus = probe.cpus();
     if !cpus.is_empty() {
         report.settings.set("broker CPUs", cpus.len());
-        // These decide when Linux writes the page cache back, and so shape Kafka's tail latency.
-        for name in ["dirty_background_bytes", "dirty_expire_centisecs"] {
-            if let Ok(value) = std::fs::read_to_string(format!("/proc/sys/vm/{name}")) {
-                report.settings.set(&format!("vm.{name}"), value.trim());
+        for name in HOST_SETTINGS {
+            let path = format!("/proc/sys/{}", name.replace('.', "/"));
+            if let Ok(value) = std::fs::read_to_string(path) {
+                report.settings.set(name, value.trim());
             }
         }
     }

@@ -22,6 +22,7 @@ pub mod cgroup;
 mod clients;
 mod clock;
 mod config;
+mod congestion;
 mod conn;
 mod epoll;
 pub mod fs;

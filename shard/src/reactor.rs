@@ -17,6 +17,7 @@ use crate::buf::{BufferPool, ReadBuf, ReceiveChunk, Slice, WriteRange};
 use crate::bus::Bus;
 use crate::clock::Clock;
 use crate::config::{ShardConfig, ZeroCopy};
+use crate::congestion::HostCongestionControl;
 use crate::conn::{Conn, ConnPhase, Conns, ReceiveState};
 use crate::fs::File;
 use crate::helper::{JobQueue, JobRunners};
@@ -68,6 +69,7 @@ pub(crate) struct ListeningSocket {
     pub(crate) index: usize,
     pub(crate) socket: Socket,
     pub(crate) address: SocketAddr,
+    pub(crate) congestion: HostCongestionControl,
 }
 
 impl ListeningSocket {

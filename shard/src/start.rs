@@ -15,6 +15,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::buf::BufferPool;
 use crate::bus::{self, Bus, PeerShard};
 use crate::config::{EventLoopHost, ReactorBackend, SHARDS_MAX, ShardConfig, ZeroCopy};
+use crate::congestion::HostCongestionControl;
 use crate::epoll::{self, FileThreads};
 use crate::helper::{JobQueue, JobRunner, JobRunners, ThreadPool};
 use crate::mailbox::Mailbox;
@@ -353,11 +354,12 @@ fn listen(
         for own in &mut sockets {
             let socket = bound(addr, true).map_err(|error| StartError::Listen(addr, error))?;
             size_buffers(&socket, config).map_err(|error| StartError::Listen(addr, error))?;
+            let congestion = HostCongestionControl::take_from(&socket);
             socket.listen(LISTEN_BACKLOG).map_err(|error| StartError::Listen(addr, error))?;
             let bound = socket.local_addr().ok().and_then(|bound| bound.as_socket());
             addr = bound.unwrap_or(addr);
             let socket = seam::Socket::Kernel(socket.into());
-            own.push(ListeningSocket { index, socket, address: addr });
+            own.push(ListeningSocket { index, socket, address: addr, congestion });
         }
         addrs.push(addr);
     }

@@ -484,6 +484,7 @@ impl<S: Service> Shard<S> {
         match result {
             Ok(socket) => {
                 self.accept_again(listener);
+                self.listening(listener).congestion.restore_if_remote(&socket);
                 self.reactor.bus.clients().connections.insert(&socket);
                 if let Some((listener, socket)) = self.reactor.bus.pass_on((listener, socket)) {
                     self.admit(listener, socket);

@@ -21,7 +21,7 @@ use crate::report::table;
 /// The percentile curve ends at 99.999 %.
 const PERCENTILE_STEPS: u32 = 60;
 /// The settings that the tables show even if all configurations agree on them.
-const MAIN_SETTINGS: [&str; 11] = [
+const MAIN_SETTINGS: [&str; 12] = [
     "emulated volume",
     "emulated network delay",
     "version",
@@ -33,6 +33,7 @@ const MAIN_SETTINGS: [&str; 11] = [
     "ringlog.durability",
     "vm.dirty_background_bytes",
     "vm.dirty_expire_centisecs",
+    "net.ipv4.tcp_congestion_control",
 ];
 
 /// A setting with its value in each row of a case.

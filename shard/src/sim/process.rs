@@ -82,7 +82,12 @@ pub(crate) fn start_shards<S: Service>(
             let (socket, bound) = Socket::listen(address.port());
             *address = bound;
             let socket = seam::Socket::Simulated(socket);
-            listening.push(ListeningSocket { index, socket, address: bound });
+            listening.push(ListeningSocket {
+                index,
+                socket,
+                address: bound,
+                congestion: Default::default(),
+            });
         }
         let mailbox = Arc::new(Mailbox::new()?);
         let pool = BufferPool::new("chunks", config.memory)?;
