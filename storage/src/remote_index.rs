@@ -51,7 +51,7 @@ impl RemoteChunk {
 
     /// The CRC of a chunk with these bytes.
     pub fn crc_of(bytes: &[u8]) -> u32 {
-        crc32c::crc32c(bytes)
+        crc_fast::crc32_iscsi(bytes)
     }
 
     fn decode(fields: &mut FieldReader<'_>) -> Option<RemoteChunk> {

@@ -271,6 +271,8 @@ impl BatchHeader {
 pub struct Batch<'a> {
     header: BatchHeader,
     body: &'a [u8],
+    /// All that the CRC covers, if the header and the body lie in one piece.
+    covered: Option<&'a [u8]>,
 }
 
 impl<'a> Batch<'a> {
@@ -282,7 +284,10 @@ impl<'a> Batch<'a> {
     pub fn parse(bytes: &'a [u8]) -> Result<(Batch<'a>, &'a [u8]), BatchError> {
         let header = BatchHeader::parse(bytes)?;
         match bytes.split_at_checked(header.size()) {
-            Some((bytes, rest)) => Ok((Batch { header, body: &bytes[HEADER_BYTES..] }, rest)),
+            Some((bytes, rest)) => {
+                let covered = Some(&bytes[ATTRIBUTES_AT..]);
+                Ok((Batch { header, body: &bytes[HEADER_BYTES..], covered }, rest))
+            }
             None => Err(BatchError::Truncated { need: header.size(), have: bytes.len() }),
         }
     }
@@ -296,7 +301,7 @@ impl<'a> Batch<'a> {
     /// Builds a batch from a body and a header that was [`BatchHeader::sealed`] over that body.
     pub fn from_parts(header: BatchHeader, body: &'a [u8]) -> Batch<'a> {
         assert!(header.size() == HEADER_BYTES + body.len(), "the header says how long the body is");
-        Batch { header, body }
+        Batch { header, body, covered: None }
     }
 
     /// The records' bytes, compressed or not.
@@ -308,8 +313,10 @@ impl<'a> Batch<'a> {
     /// Checks the stored CRC against the CRC of the bytes.
     #[inline]
     pub fn verify_crc(&self) -> Result<(), BatchError> {
-        let head = crc32c::crc32c(&self.header.encode()[ATTRIBUTES_AT..]);
-        let computed = crc32c::crc32c_append(head, self.body);
+        let computed = match self.covered {
+            Some(bytes) => crc_fast::crc32_iscsi(bytes),
+            None => self.header.sealed(self.body).crc,
+        };
         if computed == self.header.crc {
             Ok(())
         } else {

@@ -89,7 +89,7 @@ pub fn copy_rate(cpus: &[usize], span: Duration) -> Result<f64, Error> {
             let [from, to] =
                 [0, PIECES_IN_MEMORY / 2].map(|it| (pieces + it) % PIECES_IN_MEMORY * PIECE_BYTES);
             memory.copy_within(from..from + PIECE_BYTES, to);
-            std::hint::black_box(crc32c::crc32c(&memory[to..to + PIECE_BYTES]));
+            std::hint::black_box(crc_fast::crc32_iscsi(&memory[to..to + PIECE_BYTES]));
             pieces += 1;
         }
         Ok((pieces * PIECE_BYTES) as f64 / began.elapsed().as_secs_f64())

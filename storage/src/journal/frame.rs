@@ -84,7 +84,7 @@ impl FrameBuilder {
         self.0[12..16].copy_from_slice(&(size as u32).to_be_bytes());
         let numbers = [header.sequence, header.needed_from, header.era].map(u64::to_be_bytes);
         self.0[16..FRAME_HEADER_BYTES].copy_from_slice(numbers.as_flattened());
-        let crc = crc32c::crc32c(&self.0[CHECKED_FROM..]);
+        let crc = crc_fast::crc32_iscsi(&self.0[CHECKED_FROM..]);
         self.0[8..CHECKED_FROM].copy_from_slice(&crc.to_be_bytes());
         self.0.resize(size + padding, 0);
         &self.0
@@ -112,7 +112,7 @@ impl<'a> JournalFrame<'a> {
         let mut number = || take(rest).map(u64::from_be_bytes);
         let header = FrameHeader { sequence: number()?, needed_from: number()?, era: number()? };
         let entries = bytes.get(FRAME_HEADER_BYTES..size)?;
-        let is_intact = crc32c::crc32c(&bytes[CHECKED_FROM..size]) == crc;
+        let is_intact = crc_fast::crc32_iscsi(&bytes[CHECKED_FROM..size]) == crc;
         is_intact.then_some(JournalFrame { header, size, entries })
     }
 

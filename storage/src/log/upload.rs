@@ -165,7 +165,8 @@ impl SegmentUpload {
         bytes.truncate(kept.end);
         bytes.drain(..kept.start);
         for chunk in self.chunks.iter_mut().rev().take_while(|chunk| chunk.part == part) {
-            chunk.crc = crc32c::crc32c(&bytes[chunk.position as usize..][..chunk.bytes as usize]);
+            chunk.crc =
+                crc_fast::crc32_iscsi(&bytes[chunk.position as usize..][..chunk.bytes as usize]);
         }
         Ok(if bytes.is_empty() { UploadPiece::Skipped } else { UploadPiece::Part(part, bytes) })
     }

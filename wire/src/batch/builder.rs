@@ -184,7 +184,7 @@ impl BatchBuilder {
             records_count: self.count,
         };
         self.bytes[..HEADER_BYTES].copy_from_slice(&header.encode());
-        let crc = crc32c::crc32c(&self.bytes[ATTRIBUTES_AT..]);
+        let crc = crc_fast::crc32_iscsi(&self.bytes[ATTRIBUTES_AT..]);
         self.bytes[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
         self.bytes
     }
