@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use ringlog_client::requests;
+use ringlog_client::{BootstrapServers, BrokerClient, requests};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::api::create_topics::CreateTopicsResponse;
@@ -107,6 +107,20 @@ fn buffered_requests_without_acks_wait_until_the_quota_is_removed() {
     assert_eq!(end_offset(&broker, &topic), 1);
     quota(&broker, "delete --user ANONYMOUS");
     assert_eq!(client.append(&topic, 0, batch_of_size(100)), 3);
+}
+
+#[test]
+fn a_client_that_cannot_wait_out_its_pause_names_the_quota_and_sends_nothing() {
+    let (broker, topic) = start(&[]);
+    quota(&broker, "set --client slow producer_byte_rate=1");
+    let bootstrap = BootstrapServers::new(&Cli::of(&broker).0).with_client_id("slow");
+    let mut client =
+        BrokerClient::connect(&bootstrap.with_timeout(Duration::from_secs(15))).unwrap();
+    let request = produce_request(-1, &topic, 0, batch_of_size(5000));
+    let _: ProduceResponse = client.call(&api::produce::API, &request).unwrap();
+    let error = client.call::<_, ProduceResponse>(&api::produce::API, &request).unwrap_err();
+    assert!(error.to_string().ends_with(" s; raise the quota, or the timeout"), "{error}");
+    assert_eq!(end_offset(&broker, &topic), 1);
 }
 
 #[test]

@@ -235,11 +235,12 @@ impl BrokerClient {
         self.connection.stream(api, version, request, read).map_err(|error| self.fail(error))
     }
 
-    /// Gives the connection up.
+    /// Notes what a failure means for the connection.
     fn fail(&mut self, error: CallError) -> Error {
         self.state = match &error.cause {
             FailureCause::Io(error) if is_closed(error) => ConnectionState::Closed,
-            _ => ConnectionState::Broken,
+            FailureCause::Throttled(_) => ConnectionState::Usable,
+            FailureCause::Io(_) | FailureCause::Peer(_) => ConnectionState::Broken,
         };
         explain(error, &self.broker)
     }
@@ -264,6 +265,8 @@ fn explain(CallError { api, cause }: CallError, broker: &BootstrapServers) -> Er
             Error::new(ErrorKind::LoginFailed, why.to_string())
         }
         FailureCause::Peer(Failure::Refused(code)) => Error::of_code(code, None),
+        FailureCause::Throttled(_) => Error::new(ErrorKind::Unavailable, cause.to_string())
+            .with_advice(Advice::Other("raise the quota, or the timeout")),
         FailureCause::Io(error) if is_closed(&error) => {
             silence(format!("closed the connection without answering {api}"))
         }

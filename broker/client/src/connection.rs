@@ -53,6 +53,10 @@ pub enum FailureCause {
     /// The broker has broken the protocol, or has refused the connection.
     #[error(transparent)]
     Peer(#[from] Failure),
+    /// The request was not sent, because the broker's quota demands a pause that is longer than the
+    /// socket's timeout. The connection can still be used.
+    #[error("a quota throttles this client for another {} s", .0.as_secs_f32().ceil())]
+    Throttled(Duration),
 }
 
 /// Reads a frame of at most `bytes_max` bytes, and returns it without its size. An invalid size is
@@ -187,11 +191,13 @@ impl Connection {
     ) -> Result<(), CallError> {
         let mut readiness = self.protocol.poll(now(), &mut self.output);
         if let Readiness::Throttled(until) = readiness {
-            // The caller expects no longer silence than its timeout. The broker enforces the rest.
-            let timeout = self.stream.socket.read_timeout().ok().flatten();
             let pause = until.saturating_duration_since(now());
-            std::thread::sleep(pause.min(timeout.unwrap_or(pause)));
-            readiness = self.protocol.poll(now().max(until), &mut self.output);
+            let timeout = self.stream.socket.read_timeout().ok().flatten();
+            if timeout.is_some_and(|timeout| pause > timeout) {
+                return Err(CallError { api: api.name, cause: FailureCause::Throttled(pause) });
+            }
+            std::thread::sleep(pause);
+            readiness = self.protocol.poll(now(), &mut self.output);
         }
         if readiness == Readiness::Busy {
             self.finish_handshake()?;

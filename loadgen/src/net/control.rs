@@ -194,6 +194,7 @@ fn explain(CallError { api, cause }: CallError, peer: &str) -> Error {
     match cause {
         FailureCause::Io(error) => Error::io(what, error),
         FailureCause::Peer(failure) => explain_failure(failure, what),
+        FailureCause::Throttled(_) => Error::io(what, std::io::Error::other(cause)),
     }
 }
 
