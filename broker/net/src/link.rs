@@ -23,8 +23,11 @@ use crate::resolver::{
     AddressResolver, ConnectOutcome, LOOKUP_POLL, ListenerSecurity, TargetListener,
 };
 
-/// How long connecting and ApiVersions may take: enough for one lost packet to be sent again.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long each step of the greeting and of a login may take. The first is enough for one lost
+/// packet to be sent again. It grows after a timeout (KIP-601), because no connection could ever
+/// begin on a link whose queue is longer.
+const HANDSHAKE_TIMEOUT: Backoff =
+    Backoff { first: Duration::from_secs(3), longest: Duration::from_secs(12) };
 
 /// How often a link checks that its connection leads to the right place. This is also how long the
 /// peer's machine has to accept a connection: the kernel would repeat its first packet only then,
@@ -127,6 +130,8 @@ pub struct OutgoingLink {
     state: LinkState,
     input: FrameBuffer,
     retries: Retries,
+    /// How many handshakes have timed out since this destination has last answered a request.
+    slow_handshakes: u32,
     /// Selects among the addresses that the host name resolves to. Each failed connection
     /// increments it.
     pub attempt: usize,
@@ -165,6 +170,7 @@ impl OutgoingLink {
             check_at: None,
             state: LinkState::Down,
             input: FrameBuffer::new(RESPONSE_BYTES_MAX),
+            slow_handshakes: 0,
             attempt: 0,
             paused_until: None,
             traffic: LinkTraffic::default(),
@@ -213,6 +219,7 @@ impl OutgoingLink {
     ) {
         if self.destination != to {
             self.destination = to;
+            self.slow_handshakes = 0;
             self.paused_until = None;
             self.resolving_since = None;
             self.abort(reactor, None);
@@ -262,6 +269,8 @@ impl OutgoingLink {
         }
         match self.state {
             LinkState::Waiting { deadline, .. } if deadline <= reactor.now() => {
+                let is_handshake = self.protocol.as_ref().is_some_and(|it| it.is_in_handshake());
+                self.slow_handshakes = self.slow_handshakes.saturating_add(is_handshake.into());
                 let api = self.awaited().map_or("a request", |api| api.name);
                 self.abort(reactor, Some(format!("no response to {api}")));
             }
@@ -287,7 +296,7 @@ impl OutgoingLink {
         let mut out = Vec::new();
         match protocol.poll(reactor.now(), &mut out) {
             Readiness::Ready => return true,
-            Readiness::Busy => self.transmit(reactor, &out, CONNECT_TIMEOUT),
+            Readiness::Busy => self.transmit_handshake(reactor, &out),
             Readiness::Throttled(until) => self.pause(until),
         }
         false
@@ -372,7 +381,7 @@ impl OutgoingLink {
         };
         let mut out = Vec::new();
         self.protocol = Some(ClientConnection::open(greeting, reactor.now(), &mut out));
-        self.transmit(reactor, &out, CONNECT_TIMEOUT);
+        self.transmit_handshake(reactor, &out);
     }
 
     fn back_off(&mut self, now: Instant) {
@@ -416,6 +425,10 @@ impl OutgoingLink {
             protocol.post(api, version, &mut out, body);
             self.write(reactor, &out);
         }
+    }
+
+    fn transmit_handshake<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, request: &[u8]) {
+        self.transmit(reactor, request, HANDSHAKE_TIMEOUT.after(self.slow_handshakes));
     }
 
     /// Sends a request whose response has to begin within `timeout`.
@@ -491,6 +504,7 @@ impl OutgoingLink {
         match protocol.receive(reactor.now(), &frame[frame::SIZE_BYTES..], &mut out)? {
             Received::Response(sent, body) => {
                 self.retries.succeeded();
+                self.slow_handshakes = 0;
                 let body_at = frame.len() - body.len();
                 return Ok(Some(ResponseFrame {
                     api: sent.api,
@@ -500,7 +514,7 @@ impl OutgoingLink {
                 }));
             }
             Received::Handshake if out.is_empty() => {}
-            Received::Handshake => self.transmit(reactor, &out, CONNECT_TIMEOUT),
+            Received::Handshake => self.transmit_handshake(reactor, &out),
         }
         Ok(None)
     }

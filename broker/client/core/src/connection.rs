@@ -140,7 +140,7 @@ impl ClientConnection {
     /// Says whether a request may be sent now. It renews the login if that is due.
     #[inline]
     pub fn poll(&mut self, now: Instant, out: &mut Vec<u8>) -> Readiness {
-        if !matches!(self.phase, Phase::Ready { .. }) {
+        if self.is_in_handshake() {
             return Readiness::Busy;
         }
         // A broker reads nothing from a throttled client, so a login would only time out.
@@ -187,7 +187,7 @@ impl ClientConnection {
 
     /// Forgets the owner's requests in flight, because they have `acks=0`.
     pub fn expect_no_responses(&mut self) {
-        if matches!(self.phase, Phase::Ready { .. }) {
+        if !self.is_in_handshake() {
             self.in_flight.clear();
         }
     }
@@ -230,6 +230,12 @@ impl ClientConnection {
     /// The oldest request in flight, which may belong to the greeting or to a login.
     pub fn awaited(&self) -> Option<&SentRequest> {
         self.in_flight.front()
+    }
+
+    /// Whether the greeting or a login is under way.
+    #[inline]
+    pub fn is_in_handshake(&self) -> bool {
+        !matches!(self.phase, Phase::Ready { .. })
     }
 
     /// Whether the login has to be renewed before another request is sent.
