@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 
 use ringlog_shard::cgroup::CgroupLimits;
 
-use crate::error::InvalidValue;
-use crate::error::invalid;
+use crate::error::{InvalidValue, invalid};
 use crate::memory::{MEMORY_PER_DEFAULT_SHARD, MEMORY_PER_SHARD_MIN};
 use crate::origin::ConfigReport;
 use crate::sources::ConfigInputs;
-
 use crate::{SHARDS_MAX, memory};
 
 /// The machine's cores and memory. `main` supplies them, because this module must not read the

@@ -9,7 +9,6 @@ use crate::listeners::Listener;
 use crate::origin::ConfigReport;
 use crate::role::{ControllerRole, NodeRole};
 use crate::sources::ConfigInputs;
-
 use crate::{cluster, default_listener, listeners, outgoing, settings};
 
 /// The parts of the configuration that depend on the node's role.

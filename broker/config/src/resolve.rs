@@ -9,14 +9,12 @@ use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::describe;
 use ringlog_metadata::topic_config::DURABILITY;
 
-use crate::error::invalid;
-use crate::error::{ConfigError, InvalidValue};
+use crate::error::{ConfigError, InvalidValue, invalid};
 use crate::flags::{DurabilityFlag, FetchPath, Flags, IoBackend, IoMode, ShardBalancing};
-use crate::mirror_logins::MirrorLogins;
-use crate::sources::ConfigInputs;
-
 use crate::machine::MachineResources;
 use crate::membership::MembershipConfig;
+use crate::mirror_logins::MirrorLogins;
+use crate::sources::ConfigInputs;
 use crate::{
     Config, cluster, directory, http, image_checks, memory, origin, providers, role, sasl, sources,
     tier, tls,

@@ -30,9 +30,8 @@ use std::sync::Arc;
 use std::vec;
 
 use bytes::Bytes;
-use ringlog_api::MetadataCache;
-use ringlog_api::ResponseTarget;
 use ringlog_api::produce::{ProduceResponseEntry, RECORD_ERRORS_MAX};
+use ringlog_api::{MetadataCache, ResponseTarget};
 use ringlog_ids::{ShardId, WallTime};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::rules::TopicRules;
