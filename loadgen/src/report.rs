@@ -370,7 +370,7 @@ impl RunReport {
 /// An empty Markdown table with this header.
 pub(crate) fn table(header: impl IntoIterator<Item = impl ToString>) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::ASCII_MARKDOWN).set_header(header);
+    table.load_style(comfy_table::presets::ASCII_MARKDOWN).set_header(header);
     table
 }
 

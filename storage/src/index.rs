@@ -197,7 +197,7 @@ impl OffsetIndex {
         let mut index = Self::new(base_offset, bytes_max);
         check_size(bytes.len(), OFFSET_ENTRY_BYTES, index.entries_max)?;
         index.entries.reserve_exact(bytes.len() / OFFSET_ENTRY_BYTES);
-        for (at, entry) in bytes.chunks_exact(OFFSET_ENTRY_BYTES).enumerate() {
+        for (at, entry) in bytes.as_chunks::<OFFSET_ENTRY_BYTES>().0.iter().enumerate() {
             let relative = u32_at(entry, 0);
             let position = u32_at(entry, 4);
             let offset = base_offset.saturating_add(i64::from(relative));
@@ -331,7 +331,7 @@ impl TimeIndex {
         let mut index = Self::new(base_offset, bytes_max);
         check_size(bytes.len(), TIME_ENTRY_BYTES, index.entries_max)?;
         index.entries.reserve_exact(bytes.len() / TIME_ENTRY_BYTES);
-        for (at, entry) in bytes.chunks_exact(TIME_ENTRY_BYTES).enumerate() {
+        for (at, entry) in bytes.as_chunks::<TIME_ENTRY_BYTES>().0.iter().enumerate() {
             let timestamp = i64::from(u32_at(entry, 0)) << 32 | i64::from(u32_at(entry, 4));
             let relative = u32_at(entry, 8);
             let offset = base_offset.saturating_add(i64::from(relative));

@@ -404,7 +404,7 @@ impl GroupDescription {
         self.members.sort_by(|one, other| one.id.cmp(&other.id));
         let mut owners: BTreeMap<_, _> = commits.keys().map(|key| (key.clone(), None)).collect();
         for member in &self.members {
-            let owner = Some(&member.id).filter(|_| !self.is_share());
+            let owner = (!self.is_share()).then_some(&member.id);
             for (topic, indexes) in &member.assignment {
                 let owned = |index: &i32| ((topic.clone(), *index), owner.cloned());
                 owners.extend(indexes.iter().map(owned));

@@ -85,7 +85,7 @@ impl DiskSpace {
     fn charge(&self, bytes: u64, keep: u64) -> bool {
         let limit = self.limit.load(Relaxed);
         let add = |charged: u64| (charged + bytes + keep <= limit).then_some(charged + bytes);
-        self.charged.fetch_update(Relaxed, Relaxed, add).is_ok()
+        self.charged.try_update(Relaxed, Relaxed, add).is_ok()
     }
 
     /// Measures the volume and adjusts the reserve; blocks. Refused producers resume only if

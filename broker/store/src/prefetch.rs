@@ -16,7 +16,7 @@ pub const BYTES_MAX: usize = 1024;
 const BATCHES_MAX: usize = 16;
 
 /// The keys of logs, each with the unchecked records that it is about to get.
-pub type Appends<'a> = SmallVec<[(LogKey, &'a [u8]); APPENDS_MAX]>;
+pub type Appends<'a> = SmallVec<(LogKey, &'a [u8]), APPENDS_MAX>;
 
 /// Prefetches all that these appends will touch.
 pub(crate) fn for_appends(logs: &OpenLogs, appends: &Appends<'_>) {

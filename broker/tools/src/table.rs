@@ -19,7 +19,7 @@ fn is_number(cell: &str) -> bool {
 pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
     assert!(rows.iter().all(|row| row.len() == head.len()), "every row has every column");
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(head);
+    table.load_style(presets::NOTHING).set_header(head);
     table.add_rows(rows.iter().map(|row| row.iter().map(|cell| printable(cell))));
     for (index, column) in table.column_iter_mut().enumerate() {
         column.set_padding((0, 2));

@@ -391,7 +391,7 @@ fn headers_agree() {
                 key: api.key,
                 version,
                 correlation_id: -7,
-                client_id: Some("client").filter(|_| version != api.min),
+                client_id: (version != api.min).then_some("client"),
             };
             let mut bytes = Vec::new();
             header.encode(flexible, &mut bytes);

@@ -32,8 +32,8 @@ type Values = BTreeMap<String, String>;
 
 /// The folder that has the file at `path`.
 pub(super) fn folder_of(path: &str) -> Option<PathBuf> {
-    Some(crate::absolute(Path::new(path.trim())).parent()?.into())
-        .filter(|_| !path.trim().is_empty())
+    let path = Some(path.trim()).filter(|path| !path.is_empty())?;
+    Some(crate::absolute(Path::new(path)).parent()?.into())
 }
 
 /// Finds the values of one listener's settings.

@@ -69,7 +69,7 @@ impl DeadLetterBatch {
             for record in opened.records().map_while(Result::ok) {
                 let offset = header.base_offset + i64::from(record.offset_delta);
                 while has_capacity && let Some(letter) = waiting.next_if(|it| it.offset <= offset) {
-                    let original = Some(&record).filter(|_| letter.offset == offset);
+                    let original = (letter.offset == offset).then_some(&record);
                     has_capacity = self.push(&mut batch, letter, original);
                 }
             }

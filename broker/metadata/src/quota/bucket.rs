@@ -108,7 +108,7 @@ impl TokenBucket {
             wait_ms = self.excess_ms(now_ms, next_ns).max(0);
             (wait_ms <= wait_ms_max).then_some(next_ns)
         };
-        self.full_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update).ok()?;
+        self.full_at_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, update).ok()?;
         Some(wait_ms)
     }
 

@@ -151,8 +151,8 @@ impl ProducerStateMaintenance {
             logs.get(*log_key).is_some_and(|replica| replica.partition().log.is_taking_snapshot())
         };
         self.encoding.retain(is_encoding);
-        for at in 0..self.encoding.len() {
-            cx.logs.touch(self.encoding[at]);
+        for &log_key in &self.encoding {
+            cx.logs.touch(log_key);
         }
         let wall_time = cx.reactor.wall_time();
         while cx.turn.has_time(TurnTask::ProducerExpiry)

@@ -71,8 +71,8 @@ struct PendingProduce {
     to: ProduceRequester,
     acks: Acks,
     /// Each topic, with the number of entries that belong to it.
-    topics: SmallVec<[(Arc<TopicName>, usize); 1]>,
-    entries: SmallVec<[ProduceResponseEntry; 1]>,
+    topics: SmallVec<(Arc<TopicName>, usize), 1>,
+    entries: SmallVec<ProduceResponseEntry, 1>,
 }
 
 /// How far a batch has come on its way to the log.

@@ -54,7 +54,7 @@ pub fn start(cx: &mut Context<'_>) {
         cx.ask_bucket(download.request(), move |response| {
             let is_missing = matches!(response, Err(BucketError::NotFound));
             let result = download.verify(response, |bytes| fill(pieces, bytes));
-            JobCompletion::Download(download, Some(result).filter(|_| !is_missing))
+            JobCompletion::Download(download, (!is_missing).then_some(result))
         });
     }
 }

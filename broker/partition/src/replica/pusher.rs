@@ -128,7 +128,7 @@ enum StreamState {
 
 /// The streams of each partition. One lookup finds all of them.
 #[derive(Debug, Default)]
-struct PushStreams(FxHashMap<TopicPartition, SmallVec<[PushStream; 2]>>);
+struct PushStreams(FxHashMap<TopicPartition, SmallVec<PushStream, 2>>);
 
 impl PushStreams {
     fn get_mut(

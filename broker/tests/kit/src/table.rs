@@ -20,7 +20,7 @@ impl Table {
     /// The table as Markdown.
     pub fn text(&self) -> String {
         let mut table = comfy_table::Table::new();
-        table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
+        table.load_style(comfy_table::presets::ASCII_MARKDOWN);
         table.set_header(&self.rows[0]).add_rows(&self.rows[1..]);
         format!("{table}\n")
     }

@@ -355,7 +355,8 @@ impl LogCheck {
 fn is_torn(batch: &Batch<'_>) -> bool {
     let body = batch.body();
     batch.verify_crc().is_err()
-        && (body.ends_with(&[0, 0]) || body.chunks_exact(HOLE_BYTES).any(is_zero))
+        && (body.ends_with(&[0, 0])
+            || body.as_chunks::<HOLE_BYTES>().0.iter().any(|it| is_zero(it)))
 }
 
 /// A snapshot holds the state before the offset in its name.

@@ -21,7 +21,7 @@ pub(super) fn bytes_per_shard(
     fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
     bytes_max: usize,
 ) -> usize {
-    let mut shards = SmallVec::<[Option<ShardId>; 8]>::new();
+    let mut shards = SmallVec::<Option<ShardId>, 8>::new();
     for (_, location) in fetches {
         let other = match location {
             Ok(PartitionLocation::OtherShard(shard)) => Some(*shard),

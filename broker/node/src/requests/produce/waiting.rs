@@ -155,7 +155,7 @@ impl AppendQueues {
             return;
         };
         let take = |checks| (checks < CHECKS_MAX).then_some(checks + 1);
-        if cx.shared.pressure.checks.fetch_update(Relaxed, Relaxed, take).is_err() {
+        if cx.shared.pressure.checks.try_update(Relaxed, Relaxed, take).is_err() {
             return;
         }
         self.is_checking = true;

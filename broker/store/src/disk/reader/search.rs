@@ -117,7 +117,7 @@ impl DiskReader {
         match found {
             Ok(Ok(response)) => {
                 let found = (response.offset, response.timestamp, response.leader_epoch);
-                let found = Some(found).filter(|_| response.offset < upto);
+                let found = (response.offset < upto).then_some(found);
                 cx.emit(StoreEvent::SearchDone { request, at, found });
             }
             Ok(Err(from)) => {

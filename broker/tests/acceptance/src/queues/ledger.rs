@@ -141,7 +141,7 @@ mod tests {
                 ledger.push(worker, line).unwrap();
             }
         }
-        ledger.judge(100, &[500..=600])
+        ledger.judge(100, std::slice::from_ref(&(500..=600)))
     }
 
     #[test]
