@@ -26,7 +26,7 @@ import org.apache.kafka.common.utils.internals.Exit;
  * Kafka's own command line classes check a broker, all in one JVM.
  *
  * <pre>
- * build: javac -cp "$KAFKA_LIBS/*" -d OUTPUT *.java                (a JDK of 17 or later)
+ * build: javac -cp "$KAFKA_LIBS/*" -d OUTPUT *.java                (a JDK of 25 or later)
  * start: java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -cp "OUTPUT:$KAFKA_LIBS/*" KafkaCli \
  *          --bootstrap HOST:PORT --prefix PREFIX [--only CHECK,CHECK]
  * </pre>

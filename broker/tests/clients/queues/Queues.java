@@ -11,7 +11,7 @@ import org.apache.kafka.clients.admin.Admin;
  * Asks one broker about share groups (KIP-932) and streams groups (KIP-1071), and prints a transcript.
  *
  * <pre>
- * build: javac -cp "$KAFKA_LIBS/*" -d OUTPUT *.java                (a JDK of 17 or later)
+ * build: javac -cp "$KAFKA_LIBS/*" -d OUTPUT *.java                (a JDK of 25 or later)
  * start: java -cp "OUTPUT:$KAFKA_LIBS/*" Queues HOST:PORT PREFIX [STORY ...]
  * </pre>
  *

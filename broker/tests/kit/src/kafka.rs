@@ -17,7 +17,7 @@ use crate::{Failure, TemporaryFolder};
 /// The version that Ringlog is compared with.
 pub const VERSION: &str = "4.4.0";
 /// The version of MirrorMaker 2 that the example `mirror-maker` has too.
-const MIRROR_MAKER_VERSION: &str = "4.3.1";
+const MIRROR_MAKER_VERSION: &str = "4.3.2";
 const SCALA_VERSION: &str = "2.13";
 const SLF4J_VERSION: &str = "1.7.36";
 /// Any valid id will do; a fixed one keeps runs alike.

@@ -22,7 +22,7 @@ import java.util.Properties;
  *          --bootstrap HOST:PORT [--NAME VALUE ...]
  * </pre>
  *
- * It needs a JDK of 17 or later. Results go to standard output, everything else to standard error.
+ * It needs a JDK of 25 or later. Results go to standard output, everything else to standard error.
  * `count` and `transfer` run until they are killed: being killed is what they are for. A status
  * other than 0 says that a program gave up by itself.
  */

@@ -16,7 +16,7 @@ import java.util.List;
  *          ringlog.Main --bootstrap HOST:PORT --prefix PREFIX [--only CHECK,CHECK]
  * </pre>
  *
- * It needs a JDK of 17 or later. Every line of output is one check: {"check","result","detail",
+ * It needs a JDK of 25 or later. Every line of output is one check: {"check","result","detail",
  * "answer"}. The answer has nothing in it that differs from one broker or run to another, so that
  * two brokers can be compared by it. All topics are made here, through Admin, and their names begin
  * with the prefix. The exit status is 0 whenever the program came to its end.
