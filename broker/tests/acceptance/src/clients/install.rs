@@ -67,17 +67,20 @@ pub struct ExactlyOnce {
     pub python: Vec<String>,
 }
 
-/// A Python environment: its folder in the cache, and its requirements in `clients/python`.
+/// A Python environment: its folder in the cache, its requirements in `clients/python`, and the
+/// interpreter that makes it.
 #[derive(Clone, Copy)]
-pub struct Python(&'static str, &'static str);
+pub struct Python(&'static str, &'static str, &'static str);
 
 impl Python {
     /// Current versions of all clients.
-    pub const CURRENT: Python = Python("python", "requirements.txt");
-    /// A librdkafka whose transactions survive the loss of a group coordinator.
-    pub const CLUSTER: Python = Python("python-cluster", "requirements-cluster.txt");
+    pub const CURRENT: Python = Python("python", "requirements.txt", "python3");
+    /// A librdkafka whose transactions survive the loss of a group coordinator. Its wheels end at
+    /// Python 3.13, so it runs on the distribution's Python.
+    pub const CLUSTER: Python =
+        Python("python-cluster", "requirements-cluster.txt", "/usr/bin/python3");
     /// The serializers of confluent-kafka.
-    const REGISTRY: Python = Python("python-registry", "requirements-registry.txt");
+    const REGISTRY: Python = Python("python-registry", "requirements-registry.txt", "python3");
 }
 
 /// Brings the programs of `exactly-once` up to date.
@@ -234,11 +237,12 @@ impl<'a> Installer<'a> {
         self.python_in(Python::CURRENT, package, script)
     }
 
-    fn python_in(&self, Python(name, requirements): Python, package: &str, script: &str) -> Made {
+    fn python_in(&self, environment: Python, package: &str, script: &str) -> Made {
+        let Python(name, requirements, interpreter) = environment;
         let sources = self.sources.join("python");
         let requirements = sources.join(requirements);
         let folder = self.made_from(name, std::slice::from_ref(&requirements), |folder| {
-            process::output_of(Command::new("python3").args(["-m", "venv"]).arg(folder))?;
+            process::output_of(Command::new(interpreter).args(["-m", "venv"]).arg(folder))?;
             let mut pip = Command::new(folder.join("bin/pip"));
             pip.args(["install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]);
             pip.args(["--require-hashes", "--requirement"]).arg(&requirements);
