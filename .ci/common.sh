@@ -44,13 +44,28 @@ install_missing() {
     missing=()
 }
 
-# Debian's python3 is often there without the package that `python3 -m venv` needs.
-python_makes_environments() {
-    local folder status=0
-    folder=$(mktemp -d)
-    python3 -m venv "$folder" && "$folder/bin/pip" --version || status=$?
-    rm -rf "$folder"
-    return $status
+# require NAME VERSION COMMAND...: stops unless the command prints this version or a later one.
+# It is for the languages' tools, whose Debian packages are too old.
+require() {
+    local name=$1 wanted=$2 found=none pattern='(^v| |go)([0-9]+(\.[0-9]+)?)'
+    shift 2
+    if [[ $("$@") =~ $pattern ]]; then
+        found=${BASH_REMATCH[2]}
+        printf '%s\n' "$wanted" "$found" | sort --version-sort --check=quiet && return
+    fi
+    echo "Put $name $wanted or newer on the PATH. The version there is: $found" >&2
+    exit 1
+}
+
+require_node() { require Node.js 26 node --version; }
+
+# A newer Python does not do, because the clients' codec lz4 has no wheel for 3.15.
+require_python() {
+    local wanted
+    wanted=$(<.python-version)
+    [[ $(python3 --version) != "Python $wanted".* ]] || return 0
+    echo "Put Python $wanted first on the PATH, as python3. pyenv does that by itself, once it has that version." >&2
+    exit 1
 }
 
 install_compiler() {
@@ -62,15 +77,16 @@ install_compiler() {
 
 # What the suites with real processes need, apart from the Go and JavaScript clients.
 install_suite_tools() {
+    require "a JDK of version" 25 javac -version
+    require Maven 3.10 mvn --batch-mode --version
+    require_python
     install_compiler
     need curl curl --version
     need kcat kcat -V
     need openssl openssl version
     need procps pkill --version
-    need default-jdk-headless javac -version
-    need maven mvn --version
-    need python3 python3 --version
-    need python3-venv python_makes_environments
+    # Debian's own Python runs the old client of requirements-cluster.txt.
+    need python3-venv /usr/bin/python3 -c 'import ensurepip'
     need strace strace -V
     need gdb gdb --version
     need faketime faketime --version
@@ -84,9 +100,8 @@ install_suite_tools() {
 
 # What the tests of the console need.
 install_browser() {
+    require_node
     need chromium chromium --version
-    need nodejs node --version
-    need npm npm --version
     install_missing
     step npm ci --prefix broker/tests/browser
 }
@@ -102,32 +117,9 @@ install_cargo_deny() {
     command -v cargo-deny >/dev/null || step cargo install --locked --debug --root "$tools" cargo-deny
 }
 
-has_new_go() { (cd broker/tests/clients/go && go list -m >/dev/null 2>&1); }
-
-# The Go clients' module file names the toolchain that they need. Go 1.21 and later fetch that
-# toolchain by themselves. Debian's Go may be older, and is then told to download it as a module.
-install_go_and_node() {
-    need nodejs node --version
-    need npm npm --version
-    command -v go >/dev/null || missing+=(golang-go)
-    install_missing
-    has_new_go || export GOTOOLCHAIN=auto
-    has_new_go && return
-    local toolchain folder module
-    toolchain=go$(sed -n 's/^go //p' broker/tests/clients/go/go.mod)
-    folder=$PWD/perf/cache/$toolchain
-    if [[ ! -x $folder/bin/go ]]; then
-        module=golang.org/toolchain@v0.0.1-$toolchain.linux-$(dpkg --print-architecture)
-        step go mod download "$module"
-        mkdir -p perf/cache
-        rm -rf "$folder.unfinished"
-        cp -r "$(go env GOMODCACHE)/$module" "$folder.unfinished"
-        chmod -R u+w "$folder.unfinished"
-        chmod +x "$folder.unfinished"/bin/* "$folder.unfinished"/pkg/tool/*/*
-        mv "$folder.unfinished" "$folder"
-    fi
-    export PATH=$folder/bin:$PATH GOTOOLCHAIN=local
-    has_new_go
+require_go_and_node() {
+    require Go 1.27 go version
+    require_node
 }
 
 # The commit of the last release, from which the upgrade is tested. This is version 0.6.0.

@@ -11,5 +11,6 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/languages
       # The suites mount file systems and create network namespaces, which needs root.
       - run: sudo --preserve-env env "PATH=$PATH" .ci/run

@@ -10,6 +10,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/languages
       - run: .ci/release tag "$GITHUB_REF_NAME"
       - run: sudo --preserve-env env "PATH=$PATH" .ci/run
   publish:
@@ -21,6 +22,7 @@ jobs:
       packages: write
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/languages
       # The script installs Debian packages, which needs root.
       - run: sudo --preserve-env env "PATH=$PATH" .ci/release archives
       - name: Publish the image

@@ -28,6 +28,7 @@ jobs:
         # The parts `upgrade` and `containers` also build older commits.
         with:
           fetch-depth: 0
+      - uses: ./.github/actions/languages
       - run: sudo --preserve-env env "PATH=$PATH" .ci/weekly "$PART"
         env:
           PART: ${{ matrix.part }}
