@@ -4,7 +4,7 @@
 # The base has glibc and bash, which the scripts need. It lacks the public certificate authorities.
 ARG BASE=docker.io/library/debian:13-slim
 ARG AUTHORITIES=gcr.io/distroless/static-debian13
-ARG TOOLCHAIN=docker.io/library/rust:1-bookworm
+ARG TOOLCHAIN=docker.io/library/rust:1.100-bookworm
 
 FROM $AUTHORITIES AS authorities
 
