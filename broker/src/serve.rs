@@ -406,7 +406,7 @@ pub(crate) fn shard_config(config: &Config) -> ShardConfig {
         coalesce: config.coalesce,
         memory: config.pool_capacity() + ringlog_node::borrowed_bytes_max(config),
         zero_copy: match config.fetch_path {
-            FetchPath::Auto => ZeroCopy::UntilCopied,
+            FetchPath::Auto => ZeroCopy::Auto,
             FetchPath::Copy => ZeroCopy::Never,
             FetchPath::Zerocopy => ZeroCopy::Always,
         },

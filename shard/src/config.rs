@@ -45,10 +45,11 @@ pub enum EventLoopHost {
 pub enum ZeroCopy {
     /// The kernel copies every send.
     Never,
-    /// On each connection that does not run over loopback. If the kernel reports that it has copied
-    /// the bytes anyway, the connection tries again only after 256 MiB.
-    UntilCopied,
-    /// Whatever the kernel reports.
+    /// A connection over loopback splices. Others use the ring's zero-copy sends. If the kernel
+    /// reports that it has copied one, as it does for a container on this host, the connection
+    /// splices its next 256 MiB.
+    Auto,
+    /// Every connection uses the ring's zero-copy sends, whatever the kernel reports.
     Always,
 }
 
@@ -101,9 +102,6 @@ pub struct ShardConfig {
     /// The most messages that fit into one lane between two shards, a power of two. Lanes are
     /// smaller if there are many shards.
     pub lane_messages: usize,
-    /// The bytes of chunk memory per shard that may be registered with the ring, which saves the
-    /// kernel from pinning pages for every write. 0 disables registration.
-    pub registered_bytes_max: usize,
     /// The most threads for [`crate::Reactor::blocking_unordered`], for all shards together. They
     /// mostly wait for flushes, and a file system completes concurrent flushes together.
     pub unordered_helpers: usize,
@@ -151,7 +149,6 @@ impl Default for ShardConfig {
             zero_copy: ZeroCopy::Never,
             connections_max: 16_384,
             lane_messages: 1024,
-            registered_bytes_max: 256 << 20,
             unordered_helpers: 16,
             disks: 1,
         }

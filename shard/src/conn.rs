@@ -6,18 +6,19 @@
 use std::os::fd::RawFd;
 
 use crate::buf::ReceiveChunk;
+use crate::config::ZeroCopy;
 use crate::output::OutputQueue;
-use crate::seam::Socket;
+use crate::seam::{Ring, Socket};
 use crate::service::ConnId;
 use crate::tls::channel::TlsChannel;
-use crate::uring::BufferGroupId;
+use crate::uring::{BufferGroupId, SendBatch};
 
 /// How many bits of a slot's generation go into a ring key. The key's 56 bits also hold the 32-bit
 /// slot index.
 const KEY_GENERATION_BITS: u32 = 24;
 
-/// After the kernel has copied a zero-copy send, this many bytes go in ordinary sends. The cause
-/// may pass, as a packet capture does.
+/// After the kernel has copied a zero-copy send, this many bytes go in other ways. The cause may
+/// pass, as a packet capture does.
 const COPIED_PAUSE_BYTES: u64 = 256 << 20;
 
 /// A connection's lifecycle state.
@@ -44,6 +45,17 @@ pub(crate) enum ReceiveState {
     Stopping,
     /// The receive waits in a queue: for buffers, or for its turn to fill a receive chunk.
     Starved,
+}
+
+/// How a batch reaches its socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SendPath {
+    /// The kernel copies it.
+    Copy,
+    /// The ring's zero-copy send lends its memory to a network card.
+    ZeroCopy,
+    /// The socket gets its pages for good, which also works for a receiver on this host.
+    Splice,
 }
 
 /// One connection.
@@ -117,12 +129,47 @@ impl Conn {
         self.socket.descriptor()
     }
 
+    /// The cheapest way to send `batch` without TLS.
+    pub(crate) fn send_path(&mut self, policy: ZeroCopy, batch: &SendBatch) -> SendPath {
+        match policy {
+            ZeroCopy::Always if batch.is_worth_lending() => SendPath::ZeroCopy,
+            ZeroCopy::Auto if batch.is_worth_lending() && self.may_save_copy() => {
+                SendPath::ZeroCopy
+            }
+            // Splicing costs new pages, so it is only for receivers that are known to be local.
+            ZeroCopy::Auto if batch.is_worth_splicing() && !self.may_save_copy() => {
+                SendPath::Splice
+            }
+            ZeroCopy::Never | ZeroCopy::Always | ZeroCopy::Auto => SendPath::Copy,
+        }
+    }
+
+    /// Starts a send. `id` is this connection's, which has no send in flight.
+    pub(crate) fn send(
+        &mut self,
+        ring: &mut Ring,
+        id: ConnId,
+        batch: Box<SendBatch>,
+        path: SendPath,
+    ) {
+        let key = Conns::key(id);
+        self.sending = batch.bytes();
+        match path {
+            SendPath::Copy => ring.send(key, self.descriptor(), batch, false),
+            SendPath::ZeroCopy => {
+                self.lent += batch.bytes();
+                ring.send(key, self.descriptor(), batch, true);
+            }
+            SendPath::Splice => ring.splice(key, self.descriptor(), batch),
+        }
+    }
+
     /// Whether a zero-copy send may save the kernel its copy.
     ///
     /// Over loopback it never does, and one attempt can ruin the connection. The receiver is
     /// charged whole pages for the copy, and shrinks its window. If that window ends up below one
     /// segment, it never grows again, and TCP sends only every 200 ms.
-    pub(crate) fn may_save_copy(&mut self) -> bool {
+    fn may_save_copy(&mut self) -> bool {
         let first = || if self.socket.is_loopback() { u64::MAX } else { 0 };
         self.sent >= *self.zero_copy_from.get_or_insert_with(first)
     }

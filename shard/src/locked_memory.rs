@@ -1,10 +1,9 @@
 //! Divides the limit of locked memory (`ulimit -l`) in the order of need: the shards' own rings,
-//! zero-copy sends, glommio's idle rings, and registered buffers.
+//! zero-copy sends, and glommio's idle rings.
 
 use rustix::process::Resource;
 use rustix::thread::{CapabilitySet, capabilities};
 
-use crate::buf::CHUNK_BYTES_MAX;
 use crate::config::{EventLoopHost, ShardConfig};
 use crate::probe::{self, HostFinding, Severity};
 use crate::uring::ring_bytes;
@@ -39,8 +38,7 @@ pub fn fit(config: &mut ShardConfig) -> HostFinding {
 
 fn fit_into(limit: Option<usize>, config: &mut ShardConfig) -> HostFinding {
     let glommio = if config.host == EventLoopHost::Glommio { GLOMMIO_BYTES } else { 0 };
-    let registered = config.registered_bytes_max.min(config.memory);
-    let wanted = ring_bytes(config.ring_entries) + glommio + registered;
+    let wanted = ring_bytes(config.ring_entries) + glommio;
     let per_shard = limit.map_or(wanted, |bytes| bytes / PERMANENT_SHARE / config.shards);
 
     let mut lacking = Vec::new();
@@ -49,16 +47,9 @@ fn fit_into(limit: Option<usize>, config: &mut ShardConfig) -> HostFinding {
         config.ring_entries /= 2;
     }
     lacking.extend((config.ring_entries < entries).then_some("smaller rings"));
-    let mut left = per_shard.saturating_sub(ring_bytes(config.ring_entries));
-    if left < glommio {
+    if per_shard.saturating_sub(ring_bytes(config.ring_entries)) < glommio {
         config.host = EventLoopHost::Bare;
         lacking.push("no glommio executors");
-    }
-    left = left.saturating_sub(glommio);
-    if left < registered {
-        // Linux counts a whole huge page for each chunk, which is half of one.
-        config.registered_bytes_max = left / (2 * CHUNK_BYTES_MAX) * CHUNK_BYTES_MAX;
-        lacking.push("fewer registered buffers");
     }
 
     let remedy = format!(
@@ -88,14 +79,13 @@ mod tests {
 
     #[test]
     fn the_rings_come_first_and_leave_most_of_the_usual_limit() {
-        for (shards, entries, host) in [
-            (2, 1024, EventLoopHost::Glommio),
-            (8, 1024, EventLoopHost::Bare),
-            (64, 128, EventLoopHost::Bare),
+        for (shards, entries, host, level) in [
+            (2, 1024, EventLoopHost::Glommio, Severity::Ok),
+            (8, 1024, EventLoopHost::Bare, Severity::Slow),
+            (64, 128, EventLoopHost::Bare, Severity::Slow),
         ] {
             let (config, finding) = fitted(Some(8 << 20), shards);
-            assert_eq!((config.ring_entries, config.host), (entries, host));
-            assert_eq!((config.registered_bytes_max, finding.level), (0, Severity::Slow));
+            assert_eq!((config.ring_entries, config.host, finding.level), (entries, host, level));
         }
     }
 

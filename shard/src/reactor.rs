@@ -18,7 +18,7 @@ use crate::bus::Bus;
 use crate::clock::Clock;
 use crate::config::{ShardConfig, ZeroCopy};
 use crate::congestion::HostCongestionControl;
-use crate::conn::{Conn, ConnPhase, Conns, ReceiveState};
+use crate::conn::{Conn, ConnPhase, Conns, ReceiveState, SendPath};
 use crate::fs::File;
 use crate::helper::{JobQueue, JobRunners};
 use crate::mailbox::Mailbox;
@@ -228,15 +228,6 @@ impl<M: Send + 'static> Reactor<M> {
         &mut self.pool
     }
 
-    /// Returns up to `bytes_max` of the pool's unused memory to the system, in whole huge pages.
-    pub fn release_memory(&mut self, bytes_max: usize) {
-        self.pool.release(bytes_max, |megabyte| {
-            if let Ring::Uring(ring) = &mut self.ring {
-                ring.unregister(megabyte);
-            }
-        });
-    }
-
     /// The number of connections of this shard, including those that are still closing.
     pub fn connections(&self) -> usize {
         self.conns.len()
@@ -257,6 +248,7 @@ impl<M: Send + 'static> Reactor<M> {
             connections: self.connections(),
             connections_refused,
             sent,
+            held_bytes: self.pool.held_bytes(),
             copied,
         }
     }
@@ -639,23 +631,14 @@ impl<M> Reactor<M> {
             }
             if let Some(tls) = &mut found.tls {
                 match tls.seal(&mut found.output, &mut self.spares, tls_bytes) {
-                    Ok(Some(batch)) => {
-                        found.sending = batch.bytes();
-                        self.ring.send(Conns::key(conn), found.descriptor(), batch, false);
-                    }
+                    Ok(Some(batch)) => found.send(&mut self.ring, conn, batch, SendPath::Copy),
                     Ok(None) if found.phase == ConnPhase::Open => {}
                     Ok(None) => self.end(conn, CloseReason::Local),
                     Err(why) => self.end(conn, CloseReason::Tls(why)),
                 }
             } else if let Some(batch) = found.output.take(&mut self.spares) {
-                found.sending = batch.bytes();
-                let zero_copy = match self.limits.zero_copy {
-                    ZeroCopy::Never => false,
-                    ZeroCopy::UntilCopied => batch.is_worth_lending() && found.may_save_copy(),
-                    ZeroCopy::Always => batch.is_worth_lending(),
-                };
-                found.lent += if zero_copy { batch.bytes() } else { 0 };
-                self.ring.send(Conns::key(conn), found.descriptor(), batch, zero_copy);
+                let path = found.send_path(self.limits.zero_copy, &batch);
+                found.send(&mut self.ring, conn, batch, path);
             }
         }
         self.deferred.dirty = dirty;

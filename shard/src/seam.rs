@@ -228,6 +228,15 @@ impl Ring {
         allocate(file: File, from: u64, to: u64, token: u64);
     }
 
+    /// Splices a batch. The other rings send a copy.
+    pub(crate) fn splice(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>) {
+        if let Ring::Uring(ring) = self {
+            ring.splice(conn, fd, batch);
+        } else {
+            self.send(conn, fd, batch, false);
+        }
+    }
+
     /// Cancels the receive of the connection that has this key and this descriptor.
     #[inline]
     pub(crate) fn cancel_receive(&mut self, conn: u64, fd: RawFd) {

@@ -450,11 +450,13 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Reactor<M>, StartE
         (ring.doorbell().try_clone_to_owned(), seam::Ring::Epoll(ring))
     } else {
         let refused = |error| StartError::NoIoUring(probe::ring(Err(error)));
-        let mut ring = Ring::new(sizes).map_err(refused)?;
+        let ring = Ring::new(sizes).map_err(refused)?;
         if let Some(count) = config.file_threads_max() {
             ring.allow_workers(count);
         }
-        ring.register_pool(&pool, config.registered_bytes_max);
+        if config.zero_copy == ZeroCopy::Auto {
+            pool.allow_splicing();
+        }
         (ring.duplicate_descriptor(), seam::Ring::Uring(ring))
     };
     bus.publish_ring(doorbell.map_err(failed)?);

@@ -11,6 +11,9 @@ pub struct SentBytes {
     pub zero_copy: u64,
     /// Bytes of zero-copy sends that the kernel has copied anyway.
     pub zero_copy_copied: u64,
+    /// Bytes of sends that have given the socket the shard's own pages. That includes the headers
+    /// between them, which are copied.
+    pub spliced: u64,
 }
 
 /// Counts since the shard started.
@@ -55,6 +58,8 @@ pub struct ReactorStats {
     pub connections_refused: u64,
     /// The bytes of all finished sends.
     pub sent: SentBytes,
+    /// See [`BufferPool::held_bytes`](crate::buf::BufferPool::held_bytes).
+    pub held_bytes: usize,
     /// Received bytes that were copied before the service got them: into a receive chunk, or into
     /// the buffer of a paused connection.
     pub copied: u64,

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - With io_uring, a turn makes one system call, or none if there is nothing to submit or reap.
+//!   Only [splicing](crate::uring::splice) takes more.
 //! - If another shard sends a message and then answers a client, the message is delivered before
 //!   that client's next request. This holds because the kernel fills the completion queue only
 //!   during the system call that ends a turn, and the next turn takes messages before completions.
@@ -11,7 +12,7 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use crate::buf::ReceiveChunk;
-use crate::conn::{Conn, ConnPhase, Conns, ReceiveState};
+use crate::conn::{Conn, ConnPhase, ReceiveState, SendPath};
 use crate::load::{LoadMeter, ShardActivity};
 use crate::reactor::{ListeningSocket, Reactor};
 use crate::seam::{self, Ring, RingBuffer, Socket};
@@ -263,7 +264,14 @@ impl<S: Service> Shard<S> {
                     self.reactor.conns.get_mut(conn).expect("it was just found").sent +=
                         *bytes as u64;
                 }
-                self.sent(conn, result, batch);
+                self.sent(conn, result, batch, SendPath::Copy);
+            }
+            RingCompletion::Spliced { conn, bytes, batch, is_writable } => {
+                let conn = self.reactor.conns.by_key(conn);
+                self.reactor.counts.sent.spliced += bytes as u64;
+                self.reactor.conns.get_mut(conn).expect("it was just found").sent += bytes as u64;
+                let path = if is_writable { SendPath::Splice } else { SendPath::Copy };
+                self.sent(conn, Ok(bytes), Some(batch), path);
             }
             RingCompletion::Released { conn, released } => {
                 let conn = self.reactor.conns.by_key(conn);
@@ -404,16 +412,21 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    fn sent(&mut self, conn: ConnId, result: io::Result<usize>, batch: Option<Box<SendBatch>>) {
+    /// A send has ended. If a part of its batch is left, that takes `path`.
+    fn sent(
+        &mut self,
+        conn: ConnId,
+        result: io::Result<usize>,
+        batch: Option<Box<SendBatch>>,
+        path: SendPath,
+    ) {
         let reactor = &mut self.reactor;
         let found = reactor.conns.get_mut(conn).expect("kept until the ring is done");
         let dead = found.phase == ConnPhase::Dead;
         if let (Ok(bytes), Some(mut rest)) = (&result, batch) {
             rest.advance(*bytes);
             if rest.bytes() > 0 && !dead {
-                found.sending = rest.bytes();
-                reactor.ring.send(Conns::key(conn), found.descriptor(), rest, false);
-                return;
+                return found.send(&mut reactor.ring, conn, rest, path);
             }
             reactor.spares.put_back(rest);
         }
@@ -451,7 +464,7 @@ impl<S: Service> Shard<S> {
         }
         if !is_reported {
             // An ordinary send takes the rest. It fails too if the connection is broken.
-            return self.sent(conn, Ok(bytes), Some(batch));
+            return self.sent(conn, Ok(bytes), Some(batch), SendPath::Copy);
         }
         reactor.spares.put_back(batch);
         if found.phase == ConnPhase::Flushing && found.is_flushed() {

@@ -94,9 +94,9 @@ impl Service for Writer {
             SYNC => {
                 assert_eq!(result.unwrap(), 0);
                 assert_eq!(reactor.pool().used_bytes(), 0, "written chunks are back");
-                // The reads get new pages. A registration that was left over would miss them.
+                // The reads get new pages.
                 let resident = reactor.pool().resident_bytes();
-                reactor.release_memory(resident);
+                reactor.pool().release(resident);
                 self.read_all(reactor);
             }
             BAD => {
@@ -148,7 +148,8 @@ impl Service for Writer {
 }
 
 fn round_trip(backend: ReactorBackend, name: &str, change: impl FnOnce(&mut ShardConfig)) {
-    let path = format!("{}/disk-{}-{name}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let process = std::process::id();
+    let path = format!("{}/disk-{process}-{backend:?}-{name}", env!("CARGO_TARGET_TMPDIR"));
     let dir = DataDir::create(path).unwrap();
     let mut config =
         ShardConfig { memory: 4 << 20, host: EventLoopHost::Bare, ..ShardConfig::default() };
@@ -182,19 +183,13 @@ fn what_is_written_is_read(backend: ReactorBackend) {
     round_trip(backend, "bare", |_| {});
 }
 
-fn what_is_written_is_read_with_a_short_queue_and_unregistered_memory(backend: ReactorBackend) {
-    round_trip(backend, "short", |config| {
-        config.ring_entries = 4;
-        config.registered_bytes_max = 0;
-    });
+fn what_is_written_is_read_with_a_short_queue(backend: ReactorBackend) {
+    round_trip(backend, "short", |config| config.ring_entries = 4);
 }
 
 fn what_is_written_is_read_on_the_glommio_host(backend: ReactorBackend) {
     round_trip(backend, "glommio", |config| config.host = EventLoopHost::Glommio);
 }
 
-on_each_backend!(
-    what_is_written_is_read,
-    what_is_written_is_read_with_a_short_queue_and_unregistered_memory,
-);
+on_each_backend!(what_is_written_is_read, what_is_written_is_read_with_a_short_queue);
 on_glommio!(what_is_written_is_read_on_the_glommio_host);

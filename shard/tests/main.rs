@@ -51,3 +51,4 @@ fn assert_in_glommio() {
 mod disk;
 mod shards;
 mod sockets;
+mod splicing;

@@ -223,7 +223,7 @@ fn serve(
     (handle, counts, addr)
 }
 
-fn connect(addr: SocketAddr) -> TcpStream {
+pub fn connect(addr: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(addr).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     stream.set_nodelay(true).unwrap();
@@ -236,7 +236,7 @@ fn expect(stream: &mut TcpStream, bytes: &[u8]) {
     assert!(seen == bytes, "the bytes come back as they were sent");
 }
 
-fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
+pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let until = Instant::now() + Duration::from_secs(20);
     while !done() {
         assert!(Instant::now() < until, "{what} took too long");
@@ -244,7 +244,7 @@ fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-fn finish(handle: ShardsHandle<()>) {
+pub fn finish(handle: ShardsHandle<()>) {
     handle.stop();
     handle.join().unwrap();
 }
@@ -313,7 +313,7 @@ fn copied_and_referenced_output_keeps_its_order(backend: ReactorBackend) {
 
 fn zero_copy_output_keeps_its_order(backend: ReactorBackend) {
     bulk_in_order(backend, ZeroCopy::Always);
-    bulk_in_order(backend, ZeroCopy::UntilCopied);
+    bulk_in_order(backend, ZeroCopy::Auto);
 }
 
 /// Connects with Ethernet's segment size, as a container on the same machine does.
@@ -326,11 +326,11 @@ fn connect_as_container(addr: SocketAddr) -> TcpStream {
 }
 
 #[test]
-#[ignore = "needs io_uring"]
-fn a_connection_falls_back_on_loopback_and_when_the_kernel_reports_a_copy() {
+#[ignore = "needs io_uring and huge pages"]
+fn a_connection_splices_on_loopback_and_when_the_kernel_reports_a_copy() {
     let backend = ReactorBackend::IoUring;
     for (zero_copy, tries) in
-        [(ZeroCopy::Never, [0; 3]), (ZeroCopy::UntilCopied, [0, 1, 1]), (ZeroCopy::Always, [3; 3])]
+        [(ZeroCopy::Never, [0; 3]), (ZeroCopy::Auto, [0, 1, 1]), (ZeroCopy::Always, [3; 3])]
     {
         let (handle, counts, addr) = serve(backend, |config| config.zero_copy = zero_copy);
         let mut expected = SentBytes::default();
@@ -341,6 +341,8 @@ fn a_connection_falls_back_on_loopback_and_when_the_kernel_reports_a_copy() {
                 expect(&mut stream, &vec![round; LENT_BYTES]);
                 if round < tries {
                     expected.zero_copy_copied += LENT_BYTES as u64;
+                } else if zero_copy == ZeroCopy::Auto {
+                    expected.spliced += LENT_BYTES as u64;
                 } else {
                     expected.copy += LENT_BYTES as u64;
                 }

@@ -94,7 +94,7 @@ pub(crate) enum DiskOpPurpose {
     Create,
     Allocate { to: u64 },
     Write,
-    WriteBack,
+    WriteBack { start: u64 },
     Sync { mark: crate::tail::BatchPosition },
     SealTruncate,
     SealSync,

@@ -311,8 +311,8 @@ pub(crate) struct SegmentWriter {
     pub held: u64,
     /// The bytes that were submitted to the page cache, and whose write-back has not begun.
     pub dirty: Range<u64>,
-    /// The number of write-backs in flight.
-    pub write_backs: usize,
+    /// Where the write-backs in flight begin, in ascending order.
+    pub write_backs: Vec<u64>,
 }
 
 impl SegmentWriter {
@@ -341,7 +341,7 @@ impl SegmentWriter {
             journaled: [mark; 2],
             held: size,
             dirty: size..size,
-            write_backs: 0,
+            write_backs: Vec::new(),
         }
     }
 
@@ -369,7 +369,7 @@ impl SegmentWriter {
     /// Whether the page cache may have bytes that the device lacks.
     #[inline]
     pub fn has_backlog(&self) -> bool {
-        !self.dirty.is_empty() || self.write_backs > 0
+        !self.dirty.is_empty() || !self.write_backs.is_empty()
     }
 
     /// The offset below which the segment's records survive a crash of the process.

@@ -71,12 +71,12 @@ impl IoBackend {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FetchPath {
-    /// Send large replies without a copy, except over loopback. A connection changes to `copy` when
-    /// the kernel reports that it has copied them anyway.
+    /// Send large replies without a copy: with `splice` to receivers on this host, and with
+    /// io_uring's zero-copy send to others.
     Auto,
     /// Use ordinary sends, in which the kernel copies the records once.
     Copy,
-    /// Always try to send large replies without a copy, whatever the kernel reports.
+    /// Use io_uring's zero-copy send for all large replies, even where the kernel copies them.
     Zerocopy,
 }
 

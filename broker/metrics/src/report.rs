@@ -622,16 +622,21 @@ fn replicas(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
 
 fn sends(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let help = "Bytes sent to clients and other brokers: with a copy in the kernel, without one, \
-                or with a copy although the broker asked for none.";
+                with a copy although the broker asked for none, or spliced for a receiver on this \
+                host.";
     text.family("ringlog_sent_bytes_total", MetricKind::Counter, help);
     let sent = || shards.iter().map(|shard| shard.metrics.reactor.sent);
     for (path, bytes) in [
         ("copy", sent().map(|it| it.copy).sum::<u64>()),
         ("zerocopy", sent().map(|it| it.zero_copy).sum()),
         ("zerocopy_copied", sent().map(|it| it.zero_copy_copied).sum()),
+        ("splice", sent().map(|it| it.spliced).sum()),
     ] {
         text.sample(&[("path", path)], bytes);
     }
+    let held = total(shards, |metrics| metrics.reactor.held_bytes as u64);
+    let help = "Memory that has left the cache, but that receivers on this host still hold.";
+    text.gauge("ringlog_spliced_held_bytes", help, held);
 }
 
 fn loops(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {

@@ -47,7 +47,6 @@ pub(super) fn thread_config(config: &Config, thread_name: &'static str) -> Shard
         receive_buffers: 4,
         receive_small_buffers: 16,
         ring_entries: 64,
-        registered_bytes_max: 0,
         unordered_helpers: 1,
         ..ShardConfig::default()
     }

@@ -142,10 +142,6 @@ impl RunningNodes {
                 settings.set(&field.replace('_', "-"), plain(value));
             }
         }
-        // The load comes over loopback, where `auto` always copies.
-        if settings.get("fetch-path") == Some("auto") {
-            settings.set("fetch-path", "copy");
-        }
         let mut described = node.settings(RESOURCE_BROKER, &id.to_string())?;
         described.retain(|it| plan.given.iter().any(|(key, _)| *key == it.name));
         settings.add_described(&described);

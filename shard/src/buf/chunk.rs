@@ -12,7 +12,8 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 
 use super::pool::SharedPoolState;
-use super::{BLOCK_BYTES, CHUNK_BYTES_MIN, WriteRange};
+use super::spliced::SPLICED_CHUNK_BYTES_MIN;
+use super::{BLOCK_BYTES, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, WriteRange};
 use crate::fs::File;
 
 /// A piece of a pool's region; it returns to the pool when dropped.
@@ -160,6 +161,18 @@ impl Slice {
         self.piece.bytes
     }
 
+    /// Whether the pool is ready to replace this slice's pages.
+    pub(crate) fn may_splice(&self) -> bool {
+        let PoolAllocation { shared, offset, bytes, .. } = &*self.piece;
+        *bytes >= SPLICED_CHUNK_BYTES_MIN && shared.marks.may_splice(offset / CHUNK_BYTES_MAX)
+    }
+
+    /// Keeps these bytes unchanged for ever. Call it before a socket gets their pages, and only
+    /// after [`Slice::may_splice`] has agreed.
+    pub(crate) fn mark_spliced(&self) {
+        self.piece.shared.marks.mark(self.piece.offset / CHUNK_BYTES_MAX);
+    }
+
     /// A part of this slice.
     pub fn slice(&self, range: Range<usize>) -> Slice {
         assert!(range.start <= range.end && range.end <= self.len(), "within the slice");
@@ -224,12 +237,13 @@ impl ReadBuf {
         Slice { piece: Arc::new(self.piece), start: 0, end }
     }
 
-    /// The buffer after the simulated disk has read `bytes` into it.
+    /// Takes the `bytes` that the simulated disk has read.
     #[cfg(feature = "sim")]
-    pub(crate) fn filled_with(self, bytes: &[u8]) -> ReadBuf {
-        let mut chunk = AppendChunk::new(self.piece);
-        chunk.append(bytes);
-        ReadBuf { piece: Arc::into_inner(chunk.piece).expect("no slice was made"), len: chunk.len }
+    pub(crate) fn fill_with(&mut self, bytes: &[u8]) {
+        assert!(bytes.len() <= self.capacity(), "a read fits its buffer");
+        // SAFETY: the range is within the piece (asserted), which nobody else has.
+        unsafe { self.address_at(0).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
+        self.len = bytes.len();
     }
 
     /// Reads `bytes` from position `at` of a file into the start of the buffer, and returns how

@@ -89,17 +89,21 @@ impl CpuShareMeter {
     /// The CPU time of one measurement. It covers several of the scheduler's time slices.
     const SAMPLE: Duration = Duration::from_millis(10);
 
+    const PAUSE_MAX: Duration = Duration::from_secs(10);
+
     fn start() -> CpuShareMeter {
         CpuShareMeter { since: Instant::now(), cpu: thread_cpu() }
     }
 
     /// Pauses if the core has no idle time. Despite its low priority, the thread would take a tenth
-    /// of the core from a shard that can reuse its memory instead.
+    /// of the core from a shard that can reuse its memory instead. The pause grows with the
+    /// competition, or the threads of many shards on one core would add up.
     fn yield_to_busy_shard(&mut self) {
         let used = thread_cpu() - self.cpu;
         if used >= CpuShareMeter::SAMPLE {
-            if self.since.elapsed() > used * 6 {
-                std::thread::sleep(CpuShareMeter::SAMPLE * 100);
+            let elapsed = self.since.elapsed();
+            if elapsed > used * 6 {
+                std::thread::sleep((elapsed * 10).min(CpuShareMeter::PAUSE_MAX));
             }
             *self = CpuShareMeter::start();
         }

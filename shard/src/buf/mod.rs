@@ -15,6 +15,7 @@
 //! - A [`WriteRange`] has a copy of the block that reaches past `len`, so it never changes either.
 //! - A piece returns to its pool when the last of its handles is dropped, and not before: that
 //!   includes the handles that the ring holds for the kernel.
+//! - A piece that was spliced into a socket gets new pages before it is used again ([`spliced`]).
 
 mod chunk;
 mod first_touch;
@@ -22,11 +23,11 @@ mod pool;
 mod receive_chunk;
 mod region;
 mod returns;
+mod spliced;
 mod write_range;
 
 pub use chunk::{AppendChunk, ReadBuf, Slice};
 pub use pool::BufferPool;
-pub(crate) use pool::PoolMemory;
 pub use receive_chunk::ReceiveChunk;
 pub use region::{MemoryRegion, is_address_space_free, trim_heap};
 pub use write_range::WriteRange;

@@ -3,8 +3,11 @@
 //! Allocations fail at the pool's *capacity*, which is at most the region's size. The *budget* is
 //! lower. The pool does not enforce it: whoever can wait asks [`BufferPool::has_capacity`] first.
 //!
-//! Invariant: a megabyte holds pieces of only one size. When its last piece returns, it can serve
-//! any size again, so fragmentation does not permanently reduce the budget.
+//! Invariants:
+//! - A megabyte holds pieces of only one size. When its last piece returns, it can serve any size
+//!   again, so fragmentation does not permanently reduce the budget.
+//! - A piece that returns to a [spliced](super::spliced) megabyte is *retired*. It is used again
+//!   only after both megabytes of its huge page have become unused, and the page was replaced.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,6 +18,7 @@ use super::chunk::PoolAllocation;
 use super::first_touch::Prefaulter;
 use super::region::{LARGE_PAGE_BYTES, MemoryRegion};
 use super::returns::FreeList;
+use super::spliced::{HeldPages, SpliceMarks};
 use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, ReadBuf, ReceiveChunk};
 
 /// How many megabytes a pool keeps pre-faulted beyond those in use, at least.
@@ -22,11 +26,17 @@ const READY: usize = 16;
 /// A large pool keeps 1/4 as many megabytes pre-faulted as it uses, for its next burst.
 const READY_SHARE: usize = 4;
 
+/// How many held pages [`BufferPool::check_held_pages`] checks. Each takes about 30 µs.
+const HELD_CHECKS: usize = 32;
+
+const _: () = assert!(LARGE_PAGE_BYTES == 2 * CHUNK_BYTES_MAX);
+
 /// State that the pieces share with their pool. It lives until the pool and all pieces are dropped.
 #[derive(Debug)]
 pub(super) struct SharedPoolState {
     pub(super) region: MemoryRegion,
     pub(super) returns: FreeList,
+    pub(super) marks: SpliceMarks,
     /// The megabytes that have no pages, and that neither the pool nor its pre-faulting thread has
     /// claimed. The next one is last.
     unclaimed: Mutex<Vec<u32>>,
@@ -50,6 +60,8 @@ impl SharedPoolState {
 struct Superblock {
     /// A bit for each free piece; meaningless while `class` is `None`.
     free: u64,
+    /// A bit for each retired piece. They stay set until the huge page is replaced.
+    retired: u64,
     /// A bit for each piece that was taken for reading.
     reading: u64,
     /// Index into `CHUNK_SIZES` of the size it serves now.
@@ -57,6 +69,13 @@ struct Superblock {
     /// For each size, whether this megabyte is in that size's `partial` list. The entry there may
     /// be stale.
     listed: [bool; CHUNK_SIZES.len()],
+}
+
+impl Superblock {
+    /// Whether the megabyte is unused, but needs new pages.
+    fn is_retired(&self) -> bool {
+        self.class.is_none() && self.retired != 0
+    }
 }
 
 /// A pool of chunk memory with a single owner.
@@ -72,6 +91,9 @@ pub struct BufferPool {
     touches_all: bool,
     /// Megabytes with no piece in use. The most recently used one is at the back.
     empty: VecDeque<u32>,
+    /// The first megabytes of the unused huge pages that have to be replaced, the oldest first.
+    replaceable: VecDeque<u32>,
+    held: HeldPages,
     /// How many megabytes are unclaimed, or still held by the pre-faulting thread.
     untouched: usize,
     prefaulter: Option<Prefaulter>,
@@ -119,7 +141,8 @@ impl BufferPool {
             })?;
         let region = MemoryRegion::of_large_pages(count * CHUNK_BYTES_MAX)?;
         let unclaimed = Mutex::new((0..count as u32).rev().collect());
-        let shared = SharedPoolState { region, returns: FreeList::new(units), unclaimed };
+        let marks = SpliceMarks::new(region.bytes());
+        let shared = SharedPoolState { region, returns: FreeList::new(units), marks, unclaimed };
         Ok(BufferPool {
             shared: Arc::new(shared),
             supers: vec![Superblock::default(); count],
@@ -127,6 +150,8 @@ impl BufferPool {
             budget: count,
             touches_all: false,
             empty: VecDeque::new(),
+            replaceable: VecDeque::new(),
+            held: HeldPages::default(),
             untouched: count,
             prefaulter: None,
             partial: Default::default(),
@@ -145,6 +170,24 @@ impl BufferPool {
     pub fn touch_ahead(&mut self, lower_priority: fn()) -> io::Result<()> {
         self.prefaulter = Some(Prefaulter::start(self.shared.clone(), lower_priority)?);
         Ok(())
+    }
+
+    /// Lets sockets have the pages of this pool, if the host can replace them cheaply.
+    pub(crate) fn allow_splicing(&mut self) {
+        self.held.start();
+        self.check_held_pages();
+    }
+
+    /// The bytes of replaced pages that a socket or a pipe still refers to. They are no part of the
+    /// pool, but they count as memory of this process.
+    pub fn held_bytes(&self) -> usize {
+        self.held.bytes()
+    }
+
+    /// Frees some of the held pages that have been let go. Call it about once a second.
+    pub fn check_held_pages(&mut self) {
+        self.held.check(HELD_CHECKS);
+        self.held.publish(&self.shared.marks, self.budget_bytes());
     }
 
     /// Requests pre-faulting of the whole budget, as fast as the core's idle time allows.
@@ -183,25 +226,31 @@ impl BufferPool {
         (self.supers.len() - self.untouched) * CHUNK_BYTES_MAX
     }
 
-    /// Returns up to `bytes_max` of unused huge pages to the system. `unregister` first gets the
-    /// index of each of their megabytes.
-    pub(crate) fn release(&mut self, bytes_max: usize, mut unregister: impl FnMut(usize)) {
-        const _: () = assert!(LARGE_PAGE_BYTES == 2 * CHUNK_BYTES_MAX);
+    /// Returns up to `bytes_max` of unused huge pages to the system.
+    pub fn release(&mut self, bytes_max: usize) {
         self.reclaim();
+        let mut pages_left = bytes_max / LARGE_PAGE_BYTES;
+        while pages_left > 0
+            && let Some(page) = self.replace_page()
+        {
+            self.unclaim(&page);
+            pages_left -= 1;
+        }
         let mut empty = Vec::from_iter(self.empty.iter().copied());
         empty.sort_unstable();
         let pages = empty.chunk_by(|left, right| left / 2 == right / 2).filter(|it| it.len() == 2);
-        for page in pages.rev().take(bytes_max / LARGE_PAGE_BYTES) {
-            for at in page.iter() {
-                unregister(*at as usize);
-            }
+        for page in pages.rev().take(pages_left) {
             // SAFETY: an empty megabyte has no piece, and the ring holds a piece for each of its
             // operations.
             unsafe { self.shared.region.release(page[0] as usize * CHUNK_BYTES_MAX) };
             self.empty.retain(|at| !page.contains(at));
-            self.untouched += page.len();
-            self.shared.unclaimed().extend(page);
+            self.unclaim(page);
         }
+    }
+
+    fn unclaim(&mut self, megabytes: &[u32]) {
+        self.untouched += megabytes.len();
+        self.shared.unclaimed().extend(megabytes);
     }
 
     /// Whether the pool can hand out `bytes` in chunks of any size without touching memory for the
@@ -209,7 +258,7 @@ impl BufferPool {
     pub fn has_touched_capacity(&mut self, bytes: usize) -> bool {
         self.collect_touched();
         self.reclaim();
-        self.prefaulter.is_none() || self.empty.len() * CHUNK_BYTES_MAX >= bytes
+        self.prefaulter.is_none() || self.unused() * CHUNK_BYTES_MAX >= bytes
     }
 
     /// A logical clock for comparing ages: the [`AppendChunk::serial`] of the latest piece.
@@ -261,13 +310,6 @@ impl BufferPool {
         self.take_piece(class_for(bytes), true).map(ReadBuf::new)
     }
 
-    /// The memory of the whole pool, for registration with a ring: address, bytes, and the handle
-    /// that keeps it mapped.
-    pub(crate) fn span(&self) -> (*mut u8, usize, PoolMemory) {
-        let region = &self.shared.region;
-        (region.at(0).as_ptr(), region.bytes(), PoolMemory(self.shared.clone()))
-    }
-
     fn take_piece(&mut self, class: usize, reading: bool) -> Option<PoolAllocation> {
         self.reclaim();
         let at = self.find_super(class)?;
@@ -303,21 +345,50 @@ impl BufferPool {
         Some(at)
     }
 
-    /// Takes an empty megabyte, preferring a used one, then a pre-faulted one. `None` means that
-    /// the capacity is exhausted.
+    /// Takes an empty megabyte, preferring a used one, then a pre-faulted one, then a spliced one.
+    /// `None` means that the capacity is exhausted.
     fn take_empty(&mut self) -> Option<u32> {
         self.collect_touched();
         if self.in_use() >= self.capacity {
             return None;
+        }
+        // A page is replaced only now, because the kernel then tends to hand out the same memory
+        // again. Other memory can take milliseconds on a virtual machine.
+        if self.empty.is_empty()
+            && let Some(page) = self.replace_page()
+        {
+            self.empty.extend(page);
         }
         let taken = self.empty.pop_back().or_else(|| self.take_untouched());
         self.aim_prefaulter();
         taken
     }
 
-    /// How many megabytes have a piece in use.
+    /// Takes the pages from the oldest replaceable huge page, and returns its megabytes.
+    fn replace_page(&mut self) -> Option<[u32; 2]> {
+        let first = self.replaceable.pop_front()?;
+        let SharedPoolState { region, marks, .. } = &*self.shared;
+        // Checking more pages than this call can add keeps the list short under any load.
+        self.held.check(2);
+        // SAFETY: neither megabyte has a piece, and the ring holds a piece for each of its
+        // operations.
+        unsafe { self.held.replace(region, marks, first as usize * CHUNK_BYTES_MAX) };
+        self.held.publish(marks, self.budget_bytes());
+        let page = [first, first + 1];
+        for at in page {
+            self.supers[at as usize].retired = 0;
+        }
+        Some(page)
+    }
+
+    /// How many megabytes have a piece in use, or are retired and wait for their neighbour.
     fn in_use(&self) -> usize {
-        self.supers.len() - self.untouched - self.empty.len()
+        self.supers.len() - self.untouched - self.unused()
+    }
+
+    /// How many megabytes have pages, and can be taken.
+    fn unused(&self) -> usize {
+        self.empty.len() + 2 * self.replaceable.len()
     }
 
     fn aim_prefaulter(&mut self) {
@@ -336,9 +407,38 @@ impl BufferPool {
     }
 
     fn collect_touched(&mut self) {
-        for at in self.prefaulter.iter().flat_map(|prefaulter| prefaulter.touched.try_iter()) {
-            self.empty.push_front(at);
+        while let Some(prefaulter) = &self.prefaulter
+            && let Ok(at) = prefaulter.touched.try_recv()
+        {
             self.untouched -= 1;
+            if !self.join_retired_neighbour(at) {
+                self.empty.push_front(at);
+            }
+        }
+    }
+
+    /// Makes the huge page of an unused megabyte replaceable, if its other half waits for that.
+    fn join_retired_neighbour(&mut self, at: u32) -> bool {
+        let is_awaited = self.supers.get(at as usize ^ 1).is_some_and(Superblock::is_retired);
+        if is_awaited {
+            self.replaceable.push_back(at & !1);
+        }
+        is_awaited
+    }
+
+    /// Files a megabyte whose last piece has returned.
+    fn put_back_megabyte(&mut self, at: u32) {
+        if self.join_retired_neighbour(at) {
+            return;
+        }
+        let neighbour = at ^ 1;
+        if !self.supers[at as usize].is_retired() {
+            self.empty.push_back(at);
+        } else if self.supers[neighbour as usize].class.is_none()
+            && let Some(place) = self.empty.iter().rposition(|other| *other == neighbour)
+        {
+            self.empty.remove(place);
+            self.replaceable.push_back(at & !1);
         }
     }
 
@@ -362,22 +462,22 @@ impl BufferPool {
         let entry = &mut self.supers[at as usize];
         let class = usize::from(entry.class.expect("a returned piece was taken"));
         let slot = (offset % CHUNK_BYTES_MAX) / CHUNK_SIZES[class];
-        assert!(entry.free & 1 << slot == 0, "a piece returns once");
-        entry.free |= 1 << slot;
+        assert!((entry.free | entry.retired) & 1 << slot == 0, "a piece returns once");
+        if self.shared.marks.is_spliced(at as usize) {
+            entry.retired |= 1 << slot;
+        } else {
+            entry.free |= 1 << slot;
+        }
         self.used_bytes -= CHUNK_SIZES[class];
         if entry.reading & 1 << slot != 0 {
             entry.reading &= !(1 << slot);
             self.reading_bytes -= CHUNK_SIZES[class];
         }
-        if entry.free == all_free(class) {
+        if entry.free | entry.retired == all_free(class) {
             entry.class = None;
-            self.empty.push_back(at);
+            self.put_back_megabyte(at);
         } else {
             self.list(at, class);
         }
     }
 }
-
-/// Keeps the memory of a pool mapped.
-#[derive(Clone, Debug)]
-pub(crate) struct PoolMemory(#[allow(dead_code)] Arc<SharedPoolState>);

@@ -99,7 +99,7 @@ impl MemoryRegion {
     /// Returns the huge page at `offset` to the system. Its next use finds other contents.
     ///
     /// # Safety
-    /// Nothing may refer to those bytes, neither in this process nor in the kernel.
+    /// Nothing in this process may refer to those bytes, and no ring either.
     pub(super) unsafe fn release(&self, offset: usize) {
         assert!(offset + LARGE_PAGE_BYTES <= self.bytes, "within the region");
         // SAFETY: the range stays mapped, and the caller vouches that its contents are dead.
@@ -107,6 +107,55 @@ impl MemoryRegion {
         unsafe {
             libc::madvise(self.at(offset).as_ptr().cast(), LARGE_PAGE_BYTES, libc::MADV_DONTNEED);
         }
+    }
+
+    /// Frees the huge page at `offset` unless the kernel holds a reference to it, and says whether
+    /// it is gone. Linux discards dead pages on request, but skips those that a socket or a pipe
+    /// has. Nothing else tells a process about such references.
+    ///
+    /// # Safety
+    /// As for [`MemoryRegion::release`].
+    pub(super) unsafe fn free_unless_held(&self, offset: usize) -> bool {
+        assert!(offset + LARGE_PAGE_BYTES <= self.bytes, "within the region");
+        for advice in [libc::MADV_FREE, libc::MADV_PAGEOUT] {
+            // SAFETY: the range stays mapped, and the caller vouches that its contents are dead.
+            // After a failure the page is still there, and counts as held.
+            unsafe { libc::madvise(self.at(offset).as_ptr().cast(), LARGE_PAGE_BYTES, advice) };
+        }
+        self.resident_bytes(offset).is_ok_and(|bytes| bytes == 0)
+    }
+
+    /// How many bytes of the huge page at `offset` are in memory.
+    pub(super) fn resident_bytes(&self, offset: usize) -> io::Result<usize> {
+        assert!(offset + LARGE_PAGE_BYTES <= self.bytes, "within the region");
+        let mut pages = [0_u8; LARGE_PAGE_BYTES / BLOCK_BYTES];
+        let start = self.at(offset).as_ptr().cast();
+        // SAFETY: the kernel writes one byte for each page, and no page is smaller than a block.
+        if unsafe { libc::mincore(start, LARGE_PAGE_BYTES, pages.as_mut_ptr()) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        Ok(pages.iter().filter(|state| *state & 1 != 0).count() * rustix::param::page_size())
+    }
+
+    /// Moves the huge page at `offset` into a region of its own. The old address stays mapped, and
+    /// its next use finds other contents.
+    ///
+    /// # Safety
+    /// As for [`MemoryRegion::release`].
+    pub(super) unsafe fn move_away(&self, offset: usize) -> io::Result<MemoryRegion> {
+        assert!(offset + LARGE_PAGE_BYTES <= self.bytes, "within the region");
+        let bytes = LARGE_PAGE_BYTES;
+        let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_DONTUNMAP;
+        let anywhere = std::ptr::null_mut::<libc::c_void>();
+        // SAFETY: the range stays mapped, and the caller vouches that its contents are dead. The
+        // kernel chooses the new address, and the new region owns that mapping.
+        let moved =
+            unsafe { libc::mremap(self.at(offset).as_ptr().cast(), bytes, bytes, flags, anywhere) };
+        if moved == libc::MAP_FAILED {
+            return Err(io::Error::last_os_error());
+        }
+        let base = NonNull::new(moved.cast()).ok_or(io::ErrorKind::OutOfMemory)?;
+        Ok(MemoryRegion { base, bytes })
     }
 
     /// Takes `bytes` of memory from the allocator: miri knows nothing of mappings.

@@ -20,6 +20,40 @@ fn appended_bytes_are_frozen_and_outlive_chunk_and_pool() {
     assert_eq!(thread.join().unwrap(), b"world");
 }
 
+/// Takes and returns chunks of all sizes at random, and marks some as spliced.
+#[test]
+#[cfg(not(miri))]
+fn spliced_bytes_are_never_handed_out_again_and_no_megabyte_is_lost() {
+    const MEGABYTES: usize = 12;
+    const SPLICED: u8 = 0xff;
+    for seed in 0..4 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut pool = BufferPool::new("test", MEGABYTES << 20).unwrap();
+        let mut held = Vec::new();
+        for _ in 0..2000 {
+            if let Some(mut chunk) = pool.take(random.choice(CHUNK_SIZES).unwrap()) {
+                // SAFETY: the byte is within the chunk, and has a value because mappings begin
+                // zeroed. A spliced one that is still there shows that its page was not replaced.
+                assert_ne!(unsafe { chunk.bytes().as_ptr().read_volatile() }, SPLICED);
+                let is_spliced = random.u8(..4) == 0;
+                chunk.append(&[if is_spliced { SPLICED } else { 1 }]);
+                if is_spliced {
+                    chunk.slice(0..1).mark_spliced();
+                }
+                held.push(chunk);
+            }
+            while held.len() > random.usize(..40) {
+                held.swap_remove(random.usize(..held.len()));
+            }
+            if random.u8(..50) == 0 {
+                pool.release(2 << 20);
+            }
+        }
+        held.clear();
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| pool.take(1 << 20))).len(), MEGABYTES);
+    }
+}
+
 #[test]
 fn appending_beside_a_reader_is_sound() {
     let mut pool = BufferPool::new("test", 1 << 20).unwrap();
@@ -229,9 +263,7 @@ fn only_whole_unused_pages_are_released_and_they_can_be_used_again() {
     held[0].append(b"kept");
     held.truncate(1);
     pool.set_budget(1 << 20);
-    let mut unregistered = Vec::new();
-    pool.release(usize::MAX, |megabyte| unregistered.push(megabyte));
-    assert_eq!(unregistered, [2, 3]);
+    pool.release(usize::MAX);
     assert_eq!(pool.resident_bytes(), 2 << 20);
     assert_eq!(&*held[0].slice(0..4), b"kept");
     assert!(!pool.has_capacity(1));

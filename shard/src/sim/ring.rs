@@ -100,10 +100,11 @@ impl FileOp {
                 let bytes = range.into_bytes();
                 disk.write(file, at, &bytes).map(|()| bytes.len())
             }
-            FileOpKind::Read { at, buf, bytes } => {
+            FileOpKind::Read { at, mut buf, bytes } => {
                 let mut bytes = vec![0; bytes];
                 let result = disk.read(file, at, &mut bytes);
-                read = Some(buf.filled_with(&bytes[..*result.as_ref().unwrap_or(&0)]));
+                buf.fill_with(&bytes[..*result.as_ref().unwrap_or(&0)]);
+                read = Some(buf);
                 result
             }
             FileOpKind::Sync => disk.sync(file).map(|()| 0),

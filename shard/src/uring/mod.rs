@@ -8,9 +8,9 @@
 //! - A ring is used by the thread that made it (SINGLE_ISSUER); it is not `Send`.
 
 mod receive;
-mod registered;
 mod send;
 mod setup;
+pub(crate) mod splice;
 mod sys;
 
 use std::io;
@@ -25,13 +25,13 @@ use crate::buf::{BLOCK_BYTES, ReadBuf, ReceiveChunk, WriteRange};
 use crate::fs::File;
 
 pub use receive::{LentBuffer, ReceivedBuffer};
-pub use registered::RegisteredBuffers;
 pub use send::{SendBatch, SendBuffer, ZeroCopyNotification};
 pub use setup::{BufferConfig, RingConfig, ring_bytes, try_out, unsupported};
 pub use sys::{EventFd, SubmitWait, disconnect, forbid, run_in_background, write_back};
 pub(crate) use sys::{signal, unacknowledged_bytes, with_descriptor};
 
 use receive::BufferGroup;
+use splice::Splicer;
 
 /// How long a dropped ring waits for its operations to complete. After that, it leaks their memory.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -98,6 +98,17 @@ pub enum RingCompletion<Socket = OwnedFd, Buffer = ReceivedBuffer> {
         /// The batch that was sent, or `None` for a complete zero-copy send.
         batch: Option<Box<SendBatch>>,
     },
+    /// A batch was spliced. If only a part was, the socket has room again or has failed.
+    Spliced {
+        /// The key given to [`Ring::splice`].
+        conn: u64,
+        /// Bytes sent.
+        bytes: usize,
+        /// The batch.
+        batch: Box<SendBatch>,
+        /// Whether the rest can be spliced. Otherwise only an ordinary send can wait or fail.
+        is_writable: bool,
+    },
     /// The last completion of every zero-copy send, whether the send has succeeded or not.
     Released {
         /// The key given to [`Ring::send`].
@@ -143,6 +154,12 @@ enum InFlightOp {
         conn: u64,
         released: ZeroCopyNotification,
     },
+    /// A batch of which `bytes` were spliced. For a rest, the operation waits for room.
+    Spliced {
+        conn: u64,
+        batch: Box<SendBatch>,
+        bytes: usize,
+    },
     ReceiveInto {
         conn: u64,
         receive_chunk: ReceiveChunk,
@@ -180,7 +197,7 @@ pub struct Ring {
     writing_bytes: usize,
     ops: slab::Slab<InFlightOp>,
     groups: [BufferGroup; 2],
-    registered: RegisteredBuffers,
+    splicer: Splicer,
     /// Submissions whose last completion has not come.
     outstanding: usize,
     /// System calls that submitted or waited.
@@ -296,6 +313,20 @@ impl Ring {
         self.start(entry, InFlightOp::Send { conn, batch, zero_copy });
     }
 
+    /// [Splices](splice) as much of a batch as the socket takes now. If that is not possible, it
+    /// starts an ordinary send.
+    pub fn splice(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>) {
+        let Some(bytes) = with_descriptor(fd, |socket| self.splicer.send(&batch, socket)) else {
+            return self.send(conn, fd, batch, false);
+        };
+        let entry = if bytes == batch.bytes() {
+            opcode::Nop::new().build()
+        } else {
+            opcode::PollAdd::new(Fd(fd), libc::POLLOUT as u32).build()
+        };
+        self.start(entry, InFlightOp::Spliced { conn, batch, bytes });
+    }
+
     /// Connects a socket.
     pub fn connect(&mut self, conn: u64, fd: RawFd, to: SocketAddr) {
         let address = Box::new(socket2::SockAddr::from(to));
@@ -337,16 +368,6 @@ impl Ring {
     pub fn ring_doorbell(&mut self, ring: RawFd) {
         let entry = opcode::MsgRingData::new(Fd(ring), 0, user_data(DOORBELL, 0), None).build();
         self.push(entry.user_data(user_data(IGNORED, 0)));
-    }
-
-    /// Registers the memory of a pool, piece by piece as it is used, up to `bytes_max`.
-    pub fn register_pool(&mut self, pool: &crate::buf::BufferPool, bytes_max: usize) {
-        self.registered = RegisteredBuffers::new(&self.io, pool, bytes_max);
-    }
-
-    /// Ends the registration of the pool's megabyte with this index.
-    pub(crate) fn unregister(&mut self, megabyte: usize) {
-        self.registered.unregister(&self.io, megabyte);
     }
 
     /// Converts a raw completion into a `Completion`. Returns `None` if there is nothing to report.
@@ -433,7 +454,7 @@ impl Ring {
         let mut vectors = None;
         let mut entry = match range.parts() {
             [bytes, []] | [[], bytes] => {
-                self.registered.write(&self.io, fd, bytes.as_ptr(), bytes.len() as u32, at)
+                opcode::Write::new(Fd(fd), bytes.as_ptr(), bytes.len() as u32).offset(at).build()
             }
             parts => {
                 let vector = |part: &[u8]| libc::iovec {
@@ -462,7 +483,8 @@ impl Ring {
     ) {
         let to = buf.address_at(filled);
         let len = (wanted - filled) as u32;
-        let entry = self.registered.read(file.as_raw_fd(), to, len, at + filled as u64);
+        let entry =
+            opcode::Read::new(Fd(file.as_raw_fd()), to, len).offset(at + filled as u64).build();
         self.start(entry, InFlightOp::Read { token, file, at, buf, wanted, filled });
     }
 
@@ -501,6 +523,11 @@ impl Ring {
                 assert!(cqueue::notif(entry.flags()), "a notification ends a zero-copy send");
                 released.was_copied = entry.result() as u32 & send::USAGE_COPIED != 0;
                 Some(RingCompletion::Released { conn, released })
+            }
+            InFlightOp::Spliced { conn, batch, bytes } => {
+                // A poll also ends, again and again, if the peer has closed its own direction.
+                let is_writable = result.is_ok_and(|events| events == libc::POLLOUT as u32);
+                Some(RingCompletion::Spliced { conn, bytes, batch, is_writable })
             }
             InFlightOp::ReceiveInto { conn, mut receive_chunk } => {
                 let result = result.map(|bytes| bytes as usize);

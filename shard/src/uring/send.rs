@@ -20,6 +20,9 @@ const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
 /// A receiver on the same machine is charged for them, and drops packets of many small pieces.
 const ZERO_COPY_PIECE_BYTES_MIN: usize = 8 << 10;
 
+/// The smallest slice, in bytes, that is spliced. Each takes two system calls, with its header.
+const SPLICED_BYTES_MIN: usize = 16 << 10;
+
 /// The flags of every send. With `MSG_WAITALL`, the kernel continues a partial send by itself.
 const FLAGS: i32 = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
 
@@ -58,6 +61,14 @@ impl SendBuffer {
         match self {
             SendBuffer::Bytes(bytes) => bytes,
             SendBuffer::Slice(slice) => slice,
+        }
+    }
+
+    /// Whether a socket may get the piece's own pages, and that is cheaper than a copy.
+    pub(super) fn is_worth_splicing(&self) -> bool {
+        match self {
+            SendBuffer::Bytes(_) => false,
+            SendBuffer::Slice(slice) => slice.len() >= SPLICED_BYTES_MIN && slice.may_splice(),
         }
     }
 }
@@ -125,12 +136,24 @@ impl SendBatch {
         self.bytes >= ZERO_COPY_BYTES_MIN.max(self.pieces.len() * ZERO_COPY_PIECE_BYTES_MIN)
     }
 
+    /// Whether most of the unsent bytes are worth splicing. The others cost more that way.
+    pub(crate) fn is_worth_splicing(&self) -> bool {
+        let spliced = self.unsent().filter(|(piece, _)| piece.is_worth_splicing());
+        2 * spliced.map(|(_, unsent)| unsent.len()).sum::<usize>() > self.bytes
+    }
+
+    /// The pieces that are not wholly sent, each with its unsent bytes.
+    pub(super) fn unsent(&self) -> impl Iterator<Item = (&SendBuffer, &[u8])> {
+        let pieces = self.pieces.iter().zip(&self.vectors).skip(self.first);
+        pieces
+            .map(|(piece, vector)| (piece, &piece.bytes()[piece.bytes().len() - vector.iov_len..]))
+    }
+
     /// A copy of the first `bytes` that are not sent yet.
     #[cfg(feature = "sim")]
     pub(crate) fn copy_front(&self, bytes: usize) -> Vec<u8> {
         let mut copy = Vec::with_capacity(bytes);
-        for (piece, vector) in self.pieces.iter().zip(&self.vectors) {
-            let unsent = &piece.bytes()[piece.bytes().len() - vector.iov_len..];
+        for (_, unsent) in self.unsent() {
             copy.extend_from_slice(&unsent[..unsent.len().min(bytes - copy.len())]);
         }
         copy

@@ -5,7 +5,8 @@ use std::io;
 use io_uring::{IoUring, Probe};
 
 use super::receive::BufferGroup;
-use super::{BufferGroupId, RegisteredBuffers, Ring, SubmitWait};
+use super::splice::Splicer;
+use super::{BufferGroupId, Ring, SubmitWait};
 use crate::net::after_predecessor;
 
 /// Completion-queue entries for each submission-queue entry: multishot operations complete many
@@ -105,7 +106,7 @@ impl Ring {
             writing_bytes: 0,
             ops: slab::Slab::new(),
             groups,
-            registered: RegisteredBuffers::none(),
+            splicer: Splicer::default(),
             outstanding: 0,
             submissions: 0,
             _here: std::marker::PhantomData,

@@ -51,9 +51,13 @@ impl<M: ChunkAllocator> Log<M> {
         self.open_segments().map(|(_, it)| it.dirty.end - it.dirty.start).sum()
     }
 
-    /// Whether the byte at `position` of a segment is among the [`Log::backlog_bytes`].
+    /// Whether the byte at `position` of a segment is in the page cache, because the device may
+    /// lack it. That lasts until its write-back has ended.
     pub fn is_in_backlog(&self, file: FileId, position: u64) -> bool {
-        self.open_segments().any(|(it, writer)| it.file == file && writer.dirty.contains(&position))
+        self.open_segments().any(|(it, writer)| {
+            let start = writer.write_backs.first().unwrap_or(&writer.dirty.start);
+            it.file == file && (*start..writer.dirty.end).contains(&position)
+        })
     }
 
     /// Whether a buffered write would have to wait for the device: for a direct write in flight, or
@@ -110,9 +114,9 @@ impl<M: ChunkAllocator> Log<M> {
             let end = writer.written.min(start + piece);
             quota.left = quota.left.saturating_sub(end - start);
             writer.dirty.start = end;
-            writer.write_backs += 1;
+            writer.write_backs.push(start);
             let kind = DiskOpKind::WriteBack { range: start..block_ceil(end) };
-            self.hand_out(index, DiskOpPurpose::WriteBack, kind, out);
+            self.hand_out(index, DiskOpPurpose::WriteBack { start }, kind, out);
         }
     }
 }

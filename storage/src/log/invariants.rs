@@ -77,5 +77,8 @@ fn check_writes(writer: &SegmentWriter) {
         assert_eq!(writer.dirty.end, writer.submitted, "no direct write follows a backlog");
         assert!(writer.flights.len() <= 1, "a buffered write is alone");
     }
-    assert!(writer.write_backs == 0 || !writer.syncing, "an error has one operation to report it");
+    assert!(
+        writer.write_backs.is_empty() || !writer.syncing,
+        "an error has one operation to report it"
+    );
 }

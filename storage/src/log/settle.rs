@@ -18,7 +18,9 @@ impl<M: ChunkAllocator> Log<M> {
         if self.failure.is_some() {
             let is_flush = matches!(
                 purpose,
-                DiskOpPurpose::WriteBack | DiskOpPurpose::Sync { .. } | DiskOpPurpose::SealSync
+                DiskOpPurpose::WriteBack { .. }
+                    | DiskOpPurpose::Sync { .. }
+                    | DiskOpPurpose::SealSync
             );
             if is_flush && let Err(error) = done.result {
                 self.flush_failed(file, error);
@@ -56,7 +58,11 @@ impl<M: ChunkAllocator> Log<M> {
                 writer.allocated = to;
             }
             DiskOpPurpose::Write => self.writer_mut(index).write_done(id),
-            DiskOpPurpose::WriteBack => self.writer_mut(index).write_backs -= 1,
+            DiskOpPurpose::WriteBack { start } => {
+                let write_backs = &mut self.writer_mut(index).write_backs;
+                let at = write_backs.iter().position(|it| *it == start);
+                write_backs.remove(at.expect("it was in flight"));
+            }
             DiskOpPurpose::Sync { mark } => {
                 let writer = self.writer_mut(index);
                 writer.syncing = false;
@@ -181,9 +187,9 @@ impl<M: ChunkAllocator> Log<M> {
             DiskOpPurpose::Create => FailedOperation::CreateFile,
             DiskOpPurpose::Allocate { .. } => FailedOperation::Allocate,
             DiskOpPurpose::Write => FailedOperation::Write,
-            DiskOpPurpose::WriteBack | DiskOpPurpose::Sync { .. } | DiskOpPurpose::SealSync => {
-                FailedOperation::Flush
-            }
+            DiskOpPurpose::WriteBack { .. }
+            | DiskOpPurpose::Sync { .. }
+            | DiskOpPurpose::SealSync => FailedOperation::Flush,
             DiskOpPurpose::SealTruncate => FailedOperation::TruncateFile,
             DiskOpPurpose::SealFile => FailedOperation::ReplaceIndex,
             DiskOpPurpose::CheckpointFile => unreachable!("a recovery point is given up"),

@@ -225,7 +225,7 @@ impl<M: ChunkAllocator> Log<M> {
         // Once the segment is being cut, sealing brings its own flush.
         let cutting = writer.seal.as_ref().is_some_and(|seal| seal.step != SealStep::Draining);
         let writing = !writer.flights.is_empty() && must_flush_first(config, writer);
-        if writer.syncing || writer.write_backs > 0 || cutting || writing || !wanted {
+        if writer.syncing || !writer.write_backs.is_empty() || cutting || writing || !wanted {
             return;
         }
         let mark = writer.written_mark;

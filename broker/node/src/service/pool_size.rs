@@ -99,7 +99,8 @@ impl PoolSize {
         cx.account.check_invariants();
 
         let now = cx.reactor.now();
-        let left = cx.account.left_for_records();
+        // Pages that local consumers hold have left the pool, but not the process.
+        let left = cx.account.left_for_records().saturating_sub(cx.reactor.pool().held_bytes());
         self.least_left = self.least_left.min(left);
         self.own = self.own.min(left);
         if self.grows_at.is_none_or(|at| at <= now) {
@@ -132,6 +133,7 @@ impl PoolSize {
         let intake = (all - before) as usize;
         if intake >= cx.account.total() / 16 || at + TICK / 2 <= now {
             self.settled = Some((all, now));
+            cx.reactor.pool().check_held_pages();
             let resident = cx.reactor.pool().resident_bytes();
             let report = PoolReport { own: self.own, resident, intake };
             self.loan = cx.shared.loans.settle(cx.metadata.shard, report);
@@ -162,7 +164,7 @@ fn shrink(cx: &mut Context<'_>) -> bool {
         return false;
     }
     let step = excess.min(STEP_BYTES);
-    cx.reactor.release_memory(step);
+    cx.reactor.pool().release(step);
     if cx.reactor.pool().resident_bytes() >= resident {
         let kept = cx.reactor.pool().used_bytes().saturating_sub(step);
         while cx.reactor.pool().used_bytes() > kept && cx.store().evict() {}

@@ -65,11 +65,13 @@ impl DiskReader {
             replica.portable.read_at = cx.disk.read_at;
         }
         match &read.plan {
-            ReadPlan::Disk(plan)
-                if plan.bytes > READ_BYTES_MAX || is_in_backlog(cx, read.log_key, plan) =>
-            {
+            ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX => {
                 let plan = plan.clone();
-                self.read_buffered(cx, read, plan);
+                self.read_large(cx, read, plan);
+            }
+            ReadPlan::Disk(plan) if is_in_backlog(cx, read.log_key, plan) => {
+                let plan = plan.clone();
+                self.read_backlog(cx, read, plan);
             }
             ReadPlan::Disk(_) => {
                 let is_free = class_of(&read) == IoClass::Read
@@ -177,9 +179,28 @@ impl DiskReader {
         read_blocking(cx, read, JobQueue::FileRead, job);
     }
 
-    /// Reads through the page cache, on the helper thread. That is for a batch that is larger than
-    /// a read buffer, and for a backlog.
-    fn read_buffered(
+    /// Reads from the page cache, on a helper thread that never waits for the volume.
+    fn read_backlog(
+        &mut self,
+        cx: &mut Context<'_, impl StoreMessage>,
+        read: ColdRead,
+        plan: DiskReadPlan,
+    ) {
+        let Some(mut buffer) = self.read_buffer(cx, plan.bytes) else {
+            return end_read(cx, read.purpose, Ok(Vec::new()));
+        };
+        let replica = cx.logs.get(read.log_key).expect("the log has a backlog");
+        let path = replica.partition.log.dir().join(&plan.path);
+        let data = cx.log_dir(read.log_key).data.clone();
+        let job = move || {
+            let result = data.read_into(&path, plan.at, plan.bytes, &mut buffer);
+            BlockingRead::Backlog(result.map(|()| buffer))
+        };
+        read_blocking(cx, read, JobQueue::CachedRead, job);
+    }
+
+    /// Reads a batch that is larger than a read buffer, through the page cache on a helper thread.
+    fn read_large(
         &mut self,
         cx: &mut Context<'_, impl StoreMessage>,
         read: ColdRead,
@@ -253,7 +274,9 @@ impl DiskReader {
             BlockingRead::Large { plan, bytes: Ok(bytes), .. } => {
                 self.on_large_read(cx, read, &plan, &bytes)
             }
+            BlockingRead::Backlog(Ok(buffer)) => self.request_read(cx, read, buffer),
             BlockingRead::File(_, Err(error))
+            | BlockingRead::Backlog(Err(error))
             | BlockingRead::Index(_, Err(error))
             | BlockingRead::Large { bytes: Err(error), .. } => {
                 self.read_failed(cx, &read, &error);
@@ -281,7 +304,7 @@ impl DiskReader {
         end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
     }
 
-    /// Handles the bytes of [`DiskReader::read_buffered`]. They are not cached, because the kernel
+    /// Handles the bytes of [`DiskReader::read_large`]. They are not cached, because the kernel
     /// has read them through its page cache.
     fn on_large_read(
         &mut self,

@@ -6,7 +6,7 @@ use ringlog_budgets::account::MemoryCharge;
 use ringlog_partition::replica::pusher::LinkId;
 use ringlog_partition::slab::{FetchKey, LogKey, OffsetLookupKey};
 use ringlog_shard::JobQueue;
-use ringlog_shard::buf::Slice;
+use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_shard::fs::File;
 use ringlog_storage::{DiskReadPlan, FileId, Log, ReadPlan, TimestampAndOffset};
 use ringlog_wire::batch::BatchError;
@@ -170,6 +170,8 @@ pub enum BlockingRead {
     File(FileId, io::Result<File>),
     /// The two index files of a segment.
     Index(FileId, io::Result<(Vec<u8>, Vec<u8>)>),
+    /// Records of a backlog, from the page cache.
+    Backlog(io::Result<ReadBuf>),
     /// More bytes than a read buffer holds, with the charge for them.
     Large { plan: DiskReadPlan, bytes: io::Result<Vec<u8>>, _charge: MemoryCharge },
     /// The result of a timestamp search in a compressed batch: a match, or the offset at which to

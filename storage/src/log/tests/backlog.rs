@@ -48,6 +48,21 @@ fn a_backlog_frees_its_memory_and_direct_writes_resume_when_it_is_written_back()
 }
 
 #[test]
+fn records_are_read_from_the_page_cache_until_their_write_back_has_ended() {
+    let mut bench = with_backlog();
+    let file = bench.log().segments[0].file;
+    let cached =
+        |bench: &mut Bench| [10_000, 100_000].map(|at| bench.log().is_in_backlog(file, at));
+    assert_eq!(cached(&mut bench), [true, true]);
+    assert_eq!(bench.ops(), ["5 write back 4096..69632", "6 write back 69632..106496"]);
+    assert_eq!(cached(&mut bench), [true, true]);
+    bench.done(5);
+    assert_eq!(cached(&mut bench), [false, true]);
+    bench.done(6);
+    assert_eq!(cached(&mut bench), [false, false]);
+}
+
+#[test]
 fn a_backlog_keeps_its_file_open() {
     let mut bench = with_backlog();
     assert_eq!(bench.log().release_file(), None);

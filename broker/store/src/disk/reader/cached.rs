@@ -11,7 +11,7 @@ use ringlog_dirs::scheduler::IoClass;
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
 use ringlog_storage::{DiskReadPlan, ReadError, ReadPlan};
 
-use super::{DiskReader, end_read, read_handle};
+use super::{DiskReader, end_read, is_in_backlog, read_handle};
 use crate::context::Context;
 use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadPurpose, ReadRecipient, within_a_read};
 use crate::files::read_cache::{CachedBatchesEnd, SegmentKey, SegmentOffset};
@@ -92,6 +92,7 @@ impl DiskReader {
         let start = SegmentKey { log_key: read.log_key, file: plan.file }.at(next);
         let plan = sequential_plan(cx, start, plan);
         if cx.disk.read_cache.find(start).is_none()
+            && !is_in_backlog(cx, read.log_key, &plan)
             && self.in_flight_for(start, &plan).is_none()
             && let Some(buffer) = self.read_buffer(cx, plan.bytes)
         {
@@ -119,7 +120,8 @@ impl DiskReader {
         }
     }
 
-    fn request_read(
+    /// Serves `read` from the `buffer` that was read for it, and caches that.
+    pub(super) fn request_read(
         &mut self,
         cx: &mut Context<'_, impl StoreMessage>,
         read: ColdRead,
