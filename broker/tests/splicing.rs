@@ -7,6 +7,7 @@ use ringlog_shard::net;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_records::HIGH_WATERMARK;
 use ringlog_wire::api::fetch;
+use rustix::io::retry_on_intr;
 use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, pipe, splice};
 
 use crate::common::TIMEOUT;
@@ -30,7 +31,8 @@ fn hold(broker: &Process, topic: &Topic, offset: i64) -> File {
     fcntl_setpipe_size(&writer, 1 << 20).unwrap();
     let mut left = u32::from_be_bytes(size) as usize;
     while left > 0 {
-        left -= splice(&socket, None, &writer, None, left, SpliceFlags::empty()).unwrap();
+        let flags = SpliceFlags::empty();
+        left -= retry_on_intr(|| splice(&socket, None, &writer, None, left, flags)).unwrap();
     }
     reader.into()
 }

@@ -249,6 +249,7 @@ impl<M: Send + 'static> Reactor<M> {
             connections_refused,
             sent,
             held_bytes: self.pool.held_bytes(),
+            retired_bytes: self.pool.retired_bytes(),
             copied,
         }
     }

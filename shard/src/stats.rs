@@ -60,6 +60,8 @@ pub struct ReactorStats {
     pub sent: SentBytes,
     /// See [`BufferPool::held_bytes`](crate::buf::BufferPool::held_bytes).
     pub held_bytes: usize,
+    /// See [`BufferPool::retired_bytes`](crate::buf::BufferPool::retired_bytes).
+    pub retired_bytes: usize,
     /// Received bytes that were copied before the service got them: into a receive chunk, or into
     /// the buffer of a paused connection.
     pub copied: u64,

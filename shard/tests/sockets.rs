@@ -62,6 +62,7 @@ impl Service for Echo {
     type Message = ();
 
     fn start(&mut self, reactor: &mut Reactor<()>) {
+        reactor.pool().set_spliced_bytes_max(usize::MAX);
         let mut chunk = reactor.pool().take(BULK_SLICE_BYTES).unwrap();
         let bytes: Vec<u8> = (0..BULK_SLICE_BYTES).map(|at| at as u8).collect();
         chunk.append(&bytes);

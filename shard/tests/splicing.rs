@@ -5,21 +5,27 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex};
 
-use ringlog_shard::buf::ReadBuf;
+use ringlog_shard::buf::{AppendChunk, ReadBuf};
 use ringlog_shard::{
     CloseReason, ConnId, EventLoopHost, Reactor, ReactorBackend, ReactorStats, Service,
     ShardConfig, ShardId, ShardsHandle, ZeroCopy, run,
 };
+use rustix::io::retry_on_intr;
 use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, pipe, splice};
 
 use crate::sockets::{connect, finish, wait_until};
 
 const POOL_BYTES: usize = 32 << 20;
+const SPLICED_BYTES_MAX: usize = 12 << 20;
 const CHUNK_BYTES: usize = 1 << 20;
 const RECORDS_BYTES: usize = 128 << 10;
 
-/// Answers each byte with a [`response`] from a new chunk, which it drops at once.
+/// The chunk for a byte from this value on is cached until a 0 arrives.
+const CACHED_FROM: u8 = 100;
+
+/// Answers each byte with a [`response`] from a new chunk.
 struct Source {
+    cache: Vec<AppendChunk>,
     stats: Arc<Mutex<ReactorStats>>,
 }
 
@@ -31,7 +37,9 @@ fn response(byte: u8) -> Vec<u8> {
 impl Service for Source {
     type Message = ();
 
-    fn start(&mut self, _: &mut Reactor<()>) {}
+    fn start(&mut self, reactor: &mut Reactor<()>) {
+        reactor.pool().set_spliced_bytes_max(SPLICED_BYTES_MAX);
+    }
 
     fn accepted(&mut self, _: &mut Reactor<()>, _: ConnId, _: usize, _: SocketAddr) -> bool {
         true
@@ -43,6 +51,11 @@ impl Service for Source {
             chunk.append(&[*byte; RECORDS_BYTES]);
             reactor.send(conn, b"head");
             reactor.send_slice(conn, chunk.slice(0..RECORDS_BYTES));
+            match byte {
+                0 => self.cache.clear(),
+                CACHED_FROM.. => self.cache.push(chunk),
+                _ => {}
+            }
         }
     }
 
@@ -87,7 +100,11 @@ impl Server {
         };
         let stats = Arc::<Mutex<ReactorStats>>::default();
         let shared = stats.clone();
-        Server { handle: run(config, move |_| Source { stats: shared.clone() }).unwrap(), stats }
+        Server {
+            handle: run(config, move |_| Source { cache: Vec::new(), stats: shared.clone() })
+                .unwrap(),
+            stats,
+        }
     }
 
     fn connect(&self) -> TcpStream {
@@ -95,7 +112,7 @@ impl Server {
     }
 
     fn stats(&self) -> ReactorStats {
-        self.stats.lock().unwrap().clone()
+        *self.stats.lock().unwrap()
     }
 
     /// Has the pool hand out all of its memory `times` times, for other bytes.
@@ -115,7 +132,8 @@ impl Server {
         stream.write_all(&[byte]).unwrap();
         let mut left = response(byte).len();
         while left > 0 {
-            left -= splice(&stream, None, &writer, None, left, SpliceFlags::empty()).unwrap();
+            let flags = SpliceFlags::empty();
+            left -= retry_on_intr(|| splice(&stream, None, &writer, None, left, flags)).unwrap();
         }
         reader.into()
     }
@@ -167,6 +185,26 @@ fn held_pages_are_counted_and_bounded_and_splicing_resumes_without_them() {
         let stats = server.stats();
         stats.held_bytes < paused.held_bytes && stats.sent.spliced > paused.sent.spliced
     });
+    finish(server.handle);
+}
+
+#[test]
+#[ignore = "needs io_uring and huge pages"]
+fn receivers_of_a_whole_cache_hold_no_more_than_the_limit() {
+    let server = Server::start();
+    let pipes = Vec::from_iter((CACHED_FROM..).take(24).map(|byte| (byte, server.hold(byte))));
+    server.turn_over(1);
+    let mut stream = server.connect();
+    // The pool replaces a page only when it needs that page.
+    for _ in 0..30 {
+        stream.write_all(&[CACHED_FROM]).unwrap();
+        expect(&mut stream, CACHED_FROM);
+    }
+    wait_until("the replacement", || server.stats().held_bytes > POOL_BYTES / 8);
+    assert!(server.stats().held_bytes <= SPLICED_BYTES_MAX);
+    for (byte, mut pipe) in pipes {
+        expect(&mut pipe, byte);
+    }
     finish(server.handle);
 }
 

@@ -637,6 +637,9 @@ fn sends(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let held = total(shards, |metrics| metrics.reactor.held_bytes as u64);
     let help = "Memory that has left the cache, but that receivers on this host still hold.";
     text.gauge("ringlog_spliced_held_bytes", help, held);
+    let retired = total(shards, |metrics| metrics.reactor.retired_bytes as u64);
+    let help = "Spliced memory that the cache cannot use again until the rest of its page is free.";
+    text.gauge("ringlog_spliced_retired_bytes", help, retired);
 }
 
 fn loops(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {

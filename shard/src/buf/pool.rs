@@ -28,6 +28,8 @@ const READY_SHARE: usize = 4;
 
 /// How many held pages [`BufferPool::check_held_pages`] checks. Each takes about 30 µs.
 const HELD_CHECKS: usize = 32;
+/// Splicing pauses while held pages and retired pieces take more than 1/8 of the budget.
+const UNUSABLE_SHARE: usize = 8;
 
 const _: () = assert!(LARGE_PAGE_BYTES == 2 * CHUNK_BYTES_MAX);
 
@@ -62,6 +64,8 @@ struct Superblock {
     free: u64,
     /// A bit for each retired piece. They stay set until the huge page is replaced.
     retired: u64,
+    /// Its part of [`BufferPool::retired_bytes`].
+    retired_bytes: usize,
     /// A bit for each piece that was taken for reading.
     reading: u64,
     /// Index into `CHUNK_SIZES` of the size it serves now.
@@ -94,6 +98,9 @@ pub struct BufferPool {
     /// The first megabytes of the unused huge pages that have to be replaced, the oldest first.
     replaceable: VecDeque<u32>,
     held: HeldPages,
+    retired_bytes: usize,
+    /// The most bytes that may be spliced or held.
+    spliced_bytes_max: usize,
     /// How many megabytes are unclaimed, or still held by the pre-faulting thread.
     untouched: usize,
     prefaulter: Option<Prefaulter>,
@@ -152,6 +159,8 @@ impl BufferPool {
             empty: VecDeque::new(),
             replaceable: VecDeque::new(),
             held: HeldPages::default(),
+            retired_bytes: 0,
+            spliced_bytes_max: 0,
             untouched: count,
             prefaulter: None,
             partial: Default::default(),
@@ -175,7 +184,19 @@ impl BufferPool {
     /// Lets sockets have the pages of this pool, if the host can replace them cheaply.
     pub(crate) fn allow_splicing(&mut self) {
         self.held.start();
-        self.check_held_pages();
+    }
+
+    /// Sets how many bytes of pages sockets may have, whether they are still in the pool or held.
+    /// That is 0 until the first call.
+    pub fn set_spliced_bytes_max(&mut self, bytes: usize) {
+        if std::mem::replace(&mut self.spliced_bytes_max, bytes) != bytes {
+            self.publish_splice_limit();
+        }
+    }
+
+    /// The bytes that are unused, but have to wait for the other pieces of their huge page.
+    pub fn retired_bytes(&self) -> usize {
+        self.retired_bytes
     }
 
     /// The bytes of replaced pages that a socket or a pipe still refers to. They are no part of the
@@ -187,7 +208,15 @@ impl BufferPool {
     /// Frees some of the held pages that have been let go. Call it about once a second.
     pub fn check_held_pages(&mut self) {
         self.held.check(HELD_CHECKS);
-        self.held.publish(&self.shared.marks, self.budget_bytes());
+        self.publish_splice_limit();
+    }
+
+    fn publish_splice_limit(&self) {
+        let unusable = self.held.bytes() + self.retired_bytes;
+        let is_allowed =
+            self.held.is_complete() && unusable <= self.budget_bytes() / UNUSABLE_SHARE;
+        let bytes_max = self.spliced_bytes_max.saturating_sub(self.held.bytes());
+        self.shared.marks.allow(is_allowed.then_some(bytes_max));
     }
 
     /// Requests pre-faulting of the whole budget, as fast as the core's idle time allows.
@@ -285,7 +314,7 @@ impl BufferPool {
 
     /// The unused bytes of the budget. Some of them may be available in only one chunk size.
     pub fn free_bytes(&mut self) -> usize {
-        self.budget_bytes().saturating_sub(self.used_bytes())
+        self.budget_bytes().saturating_sub(self.used_bytes() + self.retired_bytes)
     }
 
     /// Takes an empty chunk of exactly `bytes`, one of [`CHUNK_SIZES`]. `None`: the capacity is
@@ -353,8 +382,9 @@ impl BufferPool {
             return None;
         }
         // A page is replaced only now, because the kernel then tends to hand out the same memory
-        // again. Other memory can take milliseconds on a virtual machine.
-        if self.empty.is_empty()
+        // again. Other memory can take milliseconds on a virtual machine. But at the limit of
+        // spliced pages, an unused one must make room for a new one.
+        if (self.empty.is_empty() || self.shared.marks.is_at_limit())
             && let Some(page) = self.replace_page()
         {
             self.empty.extend(page);
@@ -373,7 +403,7 @@ impl BufferPool {
         // SAFETY: neither megabyte has a piece, and the ring holds a piece for each of its
         // operations.
         unsafe { self.held.replace(region, marks, first as usize * CHUNK_BYTES_MAX) };
-        self.held.publish(marks, self.budget_bytes());
+        self.publish_splice_limit();
         let page = [first, first + 1];
         for at in page {
             self.supers[at as usize].retired = 0;
@@ -421,9 +451,20 @@ impl BufferPool {
     fn join_retired_neighbour(&mut self, at: u32) -> bool {
         let is_awaited = self.supers.get(at as usize ^ 1).is_some_and(Superblock::is_retired);
         if is_awaited {
-            self.replaceable.push_back(at & !1);
+            self.make_replaceable(at & !1);
         }
         is_awaited
+    }
+
+    fn make_replaceable(&mut self, first: u32) {
+        self.set_retired_bytes(first, 0);
+        self.set_retired_bytes(first + 1, 0);
+        self.replaceable.push_back(first);
+    }
+
+    fn set_retired_bytes(&mut self, at: u32, bytes: usize) {
+        let before = std::mem::replace(&mut self.supers[at as usize].retired_bytes, bytes);
+        self.retired_bytes = self.retired_bytes + bytes - before;
     }
 
     /// Files a megabyte whose last piece has returned.
@@ -438,7 +479,9 @@ impl BufferPool {
             && let Some(place) = self.empty.iter().rposition(|other| *other == neighbour)
         {
             self.empty.remove(place);
-            self.replaceable.push_back(at & !1);
+            self.make_replaceable(at & !1);
+        } else {
+            self.set_retired_bytes(at, CHUNK_BYTES_MAX);
         }
     }
 
@@ -477,6 +520,8 @@ impl BufferPool {
             entry.class = None;
             self.put_back_megabyte(at);
         } else {
+            let retired_bytes = entry.retired.count_ones() as usize * CHUNK_SIZES[class];
+            self.set_retired_bytes(at, retired_bytes);
             self.list(at, class);
         }
     }

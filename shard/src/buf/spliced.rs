@@ -5,49 +5,78 @@
 //! again. Old pages that somebody still refers to are *held*. They stay mapped at another address,
 //! so that they can be counted until they are free.
 //!
-//! Invariant: a page that was spliced is never written again, apart from appends behind the spliced
-//! bytes. That does not depend on whether a page is recognised as held.
+//! Invariants:
+//! - A page that was spliced is never written again, apart from appends behind the spliced bytes.
+//!   That does not depend on whether a page is recognised as held.
+//! - Any spliced page of the pool may turn out to be held. So one limit covers both kinds.
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};
 
+use super::CHUNK_SIZES;
 use super::region::{LARGE_PAGE_BYTES, MemoryRegion};
-use super::{CHUNK_BYTES_MAX, CHUNK_SIZES};
 
 /// The smallest chunk whose slices are spliced. The pool replaces whole huge pages, and small
 /// chunks belong to quiet logs, each of which would hold up that replacement for long.
 pub(super) const SPLICED_CHUNK_BYTES_MIN: usize = CHUNK_SIZES[2];
 
-/// Splicing pauses while held pages amount to more than 1/8 of the pool's budget.
-const HELD_SHARE: usize = 8;
-
 /// What the senders on all shards know about the pages of one pool.
 #[derive(Debug)]
 pub(super) struct SpliceMarks {
     is_allowed: AtomicBool,
-    /// For each megabyte of a whole huge page, whether its present pages were spliced. A sender
-    /// sets the mark while it has a slice, so the pool sees it when that piece has returned.
-    is_spliced: Box<[AtomicBool]>,
+    /// For each whole huge page, a bit for each of its megabytes that was spliced. A sender sets
+    /// the bit while it has a slice, so the pool sees it when that piece has returned.
+    pages: Box<[AtomicU8]>,
+    /// How many of the `pages` have a bit.
+    count: AtomicUsize,
+    /// The limit of `count`. Senders that race can exceed it by one page each.
+    count_max: AtomicUsize,
 }
 
 impl SpliceMarks {
     pub(super) fn new(pool_bytes: usize) -> SpliceMarks {
-        let megabytes = (pool_bytes - pool_bytes % LARGE_PAGE_BYTES) / CHUNK_BYTES_MAX;
-        let is_spliced = (0..megabytes).map(|_| AtomicBool::new(false)).collect();
-        SpliceMarks { is_allowed: AtomicBool::new(false), is_spliced }
+        SpliceMarks {
+            is_allowed: AtomicBool::new(false),
+            pages: (0..pool_bytes / LARGE_PAGE_BYTES).map(|_| AtomicU8::new(0)).collect(),
+            count: AtomicUsize::new(0),
+            count_max: AtomicUsize::new(0),
+        }
+    }
+
+    /// Lets senders splice from `bytes_max` of the pool, or not at all.
+    pub(super) fn allow(&self, bytes_max: Option<usize>) {
+        self.is_allowed.store(bytes_max.is_some(), Relaxed);
+        self.count_max.store(bytes_max.unwrap_or(0) / LARGE_PAGE_BYTES, Relaxed);
     }
 
     pub(super) fn may_splice(&self, megabyte: usize) -> bool {
-        self.is_allowed.load(Relaxed) && megabyte < self.is_spliced.len()
+        self.is_allowed.load(Relaxed)
+            && self
+                .pages
+                .get(megabyte / 2)
+                .is_some_and(|it| it.load(Relaxed) != 0 || !self.is_at_limit())
+    }
+
+    pub(super) fn is_at_limit(&self) -> bool {
+        self.count.load(Relaxed) >= self.count_max.load(Relaxed)
     }
 
     pub(super) fn mark(&self, megabyte: usize) {
-        self.is_spliced[megabyte].store(true, Relaxed);
+        if self.pages[megabyte / 2].fetch_or(1 << (megabyte % 2), Relaxed) == 0 {
+            self.count.fetch_add(1, Relaxed);
+        }
     }
 
     pub(super) fn is_spliced(&self, megabyte: usize) -> bool {
-        self.is_spliced.get(megabyte).is_some_and(|mark| mark.load(Relaxed))
+        let page = self.pages.get(megabyte / 2);
+        page.is_some_and(|page| page.load(Relaxed) & 1 << (megabyte % 2) != 0)
+    }
+
+    fn clear(&self, page: usize) {
+        if self.pages[page].swap(0, Relaxed) != 0 {
+            self.count.fetch_sub(1, Relaxed);
+        }
     }
 }
 
@@ -77,10 +106,8 @@ impl HeldPages {
         self.pages.len() * LARGE_PAGE_BYTES
     }
 
-    /// Tells the senders whether they may splice from a pool with this budget.
-    pub(super) fn publish(&self, marks: &SpliceMarks, budget_bytes: usize) {
-        let is_allowed = self.is_complete && self.bytes() <= budget_bytes / HELD_SHARE;
-        marks.is_allowed.store(is_allowed, Relaxed);
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
     /// Takes the pages away from the huge page at `offset`. Its next write gets new ones.
@@ -107,9 +134,7 @@ impl HeldPages {
             // The invariant rests on this call alone. It usually finds no page.
             region.release(offset);
         }
-        for mark in &marks.is_spliced[offset / CHUNK_BYTES_MAX..][..2] {
-            mark.store(false, Relaxed);
-        }
+        marks.clear(offset / LARGE_PAGE_BYTES);
     }
 
     /// Checks up to `count` pages, and forgets those that are free now.

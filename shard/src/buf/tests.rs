@@ -50,6 +50,7 @@ fn spliced_bytes_are_never_handed_out_again_and_no_megabyte_is_lost() {
             }
         }
         held.clear();
+        assert_eq!(pool.free_bytes(), MEGABYTES << 20);
         assert_eq!(Vec::from_iter(std::iter::from_fn(|| pool.take(1 << 20))).len(), MEGABYTES);
     }
 }

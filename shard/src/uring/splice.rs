@@ -1,6 +1,6 @@
-//! Sends to a receiver on this host without a copy, as `sendfile` does. The kernel copies the ring's
-//! zero-copy sends for such a receiver. But `vmsplice` puts references to the pool's pages into a
-//! pipe, and `splice` moves them into the socket. The pool [replaces](crate::buf) those pages.
+//! Sends to a receiver on this host without a copy, as `sendfile` does. The kernel copies the
+//! ring's zero-copy sends for such a receiver. But `vmsplice` puts references to the pool's pages
+//! into a pipe, and `splice` moves them into the socket. The pool [replaces](crate::buf) them.
 //!
 //! The shard makes these calls itself, because io_uring would give each to a worker thread.
 //!

@@ -79,6 +79,10 @@ where
         if std::any::type_name::<Ours>().contains("FetchSnapshot") {
             their_tree.leave_out(&UNSPOKEN, &our_tree);
         }
+        if std::any::type_name::<Ours>().contains("ApiVersionsRequest") {
+            // These are the fields of v5, which Ringlog does not support.
+            their_tree.leave_out(&["cluster_id", "node_id"], &our_tree);
+        }
         assert_eq!(their_tree, our_tree, "v{version} seed {seed}");
 
         let mut written = Vec::new();

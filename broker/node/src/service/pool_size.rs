@@ -99,8 +99,12 @@ impl PoolSize {
         cx.account.check_invariants();
 
         let now = cx.reactor.now();
-        // Pages that local consumers hold have left the pool, but not the process.
-        let left = cx.account.left_for_records().saturating_sub(cx.reactor.pool().held_bytes());
+        // Pages that local consumers hold have left the pool, but not the process. They must fit
+        // beside the smallest budget, and must not depend on a loan.
+        let budget_min = cx.account.total() / 4;
+        let left = cx.account.left_for_records();
+        cx.reactor.pool().set_spliced_bytes_max(left.saturating_sub(budget_min));
+        let left = left.saturating_sub(cx.reactor.pool().held_bytes());
         self.least_left = self.least_left.min(left);
         self.own = self.own.min(left);
         if self.grows_at.is_none_or(|at| at <= now) {
@@ -114,7 +118,7 @@ impl PoolSize {
             }
         }
         self.settle_loan(cx);
-        let budget = self.own.saturating_add_signed(self.loan).max(cx.account.total() / 4);
+        let budget = self.own.saturating_add_signed(self.loan).max(budget_min);
         if std::mem::replace(&mut self.budget, budget) != budget {
             cx.reactor.pool().set_budget(budget);
         }

@@ -29,6 +29,10 @@ COMMIT_EVERY = 20
 
 
 def error_name(error):
+    # The library can call a delivery callback while its fatal error is pending. Python then wraps
+    # that error.
+    while isinstance(error, SystemError) and error.__cause__:
+        error = error.__cause__
     first = error.args[0] if error.args else None
     if not isinstance(first, KafkaError):
         return f"{error}"
