@@ -200,6 +200,9 @@ impl Kafka {
     pub fn tool(&self, class: &str) -> Command {
         let mut command = Command::new("java");
         command.args(SHORT_RUN_FLAGS);
+        // The JVM's warnings about Kafka's libraries would count as complaints of the tool.
+        command.arg("--enable-native-access=ALL-UNNAMED");
+        command.arg("--sun-misc-unsafe-memory-access=allow");
         command.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]);
         command.args([&self.class_path(), class]);
         command
