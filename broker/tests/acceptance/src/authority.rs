@@ -17,8 +17,10 @@ impl Authority {
     /// Makes an authority in a new temporary folder, which [`TemporaryFolder::path_in`] names.
     pub fn new(parent: &Path, name: &str) -> Result<Self, Failure> {
         let authority = Self(TemporaryFolder::new(&std::path::absolute(parent)?, name)?);
+        // Python refuses an authority that has no key usage.
         authority.openssl(&format!(
-            "req -x509 {NEW_KEY} -days {VALID_DAYS} -subj /CN=ca -keyout ca.key -out ca.pem"
+            "req -x509 {NEW_KEY} -days {VALID_DAYS} -subj /CN=ca -addext keyUsage=keyCertSign \
+             -keyout ca.key -out ca.pem"
         ))?;
         Ok(authority)
     }
