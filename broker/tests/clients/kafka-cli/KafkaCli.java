@@ -480,7 +480,8 @@ public final class KafkaCli {
         while (matcher.find()) {
             names.add(matcher.group().replaceAll(".*\\.", ""));
         }
-        names.removeAll(List.of("ExecutionException", "CompletionException"));
+        // The last one is a method in the JDK's stack traces.
+        names.removeAll(List.of("ExecutionException", "CompletionException", "wrapInExecutionException"));
         return names.isEmpty() ? text(text) : names.toString();
     }
 
