@@ -729,8 +729,12 @@ fn out_of_service(broker: &BrokerSnapshot) -> Vec<String> {
         Vec::new()
     } else if broker.status.new_address.is_some() && broker.any_shard(|shard| shard.is_fenced) {
         new_address(broker)
-    } else {
+    } else if broker.any_shard(|shard| shard.is_fenced) {
         fenced(broker)
+    } else {
+        // The shards learn of the unfencing a moment before the broker takes logins and requests.
+        let is_early = broker.shards > 0 && !broker.status.has_served;
+        problem_if(is_early, "The broker is starting: it is about to serve its clients.")
     }
 }
 
@@ -748,9 +752,21 @@ mod tests {
         ShardSnapshot { is_fenced: true, ..shard(1) }
     }
 
+    fn serving() -> ProcessStatus {
+        ProcessStatus { has_served: true, ..ProcessStatus::default() }
+    }
+
     fn without_controller() -> ProcessStatus {
         let outage = ControllerOutage { last_tried: "host:9093".into(), why: "refused".into() };
         ProcessStatus { controller_outage: Some(outage), ..ProcessStatus::default() }
+    }
+
+    #[test]
+    fn an_unfenced_broker_is_ready_only_once_it_takes_requests() {
+        let early = BrokerSnapshot { shards: 1, snapshots: vec![shard(0)], ..Default::default() };
+        assert_eq!([health, ready].map(|probe| probe(&early).is_good), [true, false]);
+        assert!(ready(&early).line().contains("starting"));
+        assert!(ready(&BrokerSnapshot { status: serving(), ..early }).is_good);
     }
 
     #[test]
@@ -784,7 +800,8 @@ mod tests {
             ),
         ];
         for (snapshots, healthy, is_ready, why) in cases {
-            let broker = BrokerSnapshot { shards: 2, snapshots, ..BrokerSnapshot::default() };
+            let broker =
+                BrokerSnapshot { shards: 2, snapshots, status: serving(), was_ready: false };
             let health = health(&broker);
             let ready = ready(&broker);
             assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{broker:?}");
@@ -805,7 +822,7 @@ mod tests {
                 problem,
                 ..Default::default()
             };
-            let status = ProcessStatus { controller: Some(own), ..ProcessStatus::default() };
+            let status = ProcessStatus { controller: Some(own), ..serving() };
             let broker =
                 BrokerSnapshot { shards: 1, snapshots: vec![shard(0)], status, was_ready: true };
             assert!(health(&broker).line().contains("The controller has stopped."));
@@ -901,6 +918,7 @@ mod tests {
             let mut broker = BrokerSnapshot {
                 shards: 1,
                 snapshots: vec![snapshot],
+                status: serving(),
                 ..BrokerSnapshot::default()
             };
             broker.status.new_address = Some(address);

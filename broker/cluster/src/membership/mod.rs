@@ -158,8 +158,9 @@ impl RunningShards {
             && !self.are_stopping
             && let Some(on_ready) = self.on_ready.take()
         {
-            self.broadcast(|| ClusterNotice::Ready);
+            // In this order, a client that a shard has served finds the HTTP port ready too.
             on_ready();
+            self.broadcast(|| ClusterNotice::Ready);
         }
     }
 }
