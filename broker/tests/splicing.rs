@@ -37,6 +37,15 @@ fn hold(broker: &Process, topic: &Topic, offset: i64) -> File {
     reader.into()
 }
 
+/// Reads the response in `pipe`, which must have a record with this `value`.
+#[track_caller]
+fn assert_has(mut pipe: File, value: &[u8]) {
+    let mut response = Vec::new();
+    pipe.read_to_end(&mut response).unwrap();
+    let start = response.windows(100).position(|it| it == &value[..100]).unwrap();
+    assert!(response[start..].starts_with(value), "the held record has changed");
+}
+
 #[test]
 #[ignore = "needs io_uring and huge pages"]
 fn held_records_outlast_their_deletion_a_move_and_ten_turnovers_of_the_cache() {
@@ -69,11 +78,31 @@ fn held_records_outlast_their_deletion_a_move_and_ten_turnovers_of_the_cache() {
     let held = || broker.metrics().sum("ringlog_spliced_held_bytes", &[]);
     wait_until("the pipes' pages are counted", || held() > 0.0);
 
-    for (mut pipe, value) in pipes {
-        let mut response = Vec::new();
-        pipe.read_to_end(&mut response).unwrap();
-        let start = response.windows(100).position(|it| it == &value[..100]).unwrap();
-        assert!(response[start..].starts_with(&value), "the held record has changed");
+    for (pipe, value) in pipes {
+        assert_has(pipe, &value);
     }
     wait_until("the pages are free", || held() == 0.0);
+}
+
+#[test]
+#[ignore = "needs io_uring and strace"]
+fn a_consumer_gets_copies_if_any_call_for_splicing_is_refused() {
+    for wrapper in [
+        "strace -D -f -qq -o /dev/null -e trace=vmsplice -e inject=vmsplice:error=EPERM",
+        "strace -D -f -qq -o /dev/null -e trace=splice -e inject=splice:error=ENOSYS",
+        "strace -D -f -qq -o /dev/null -e trace=mincore -e inject=mincore:error=EPERM",
+    ] {
+        let flags = "--shards 1 --memory 128M --io-backend io_uring";
+        let broker = Launch { flags, wrapper, ..Launch::default() }.start();
+        let mut client = broker.client();
+        let topic = client.create("orders", 1);
+        for byte in 1..=8 {
+            let value = vec![byte; VALUE_BYTES];
+            let offset = client.append(&topic, 0, batch(&[&value]));
+            assert_has(hold(&broker, &topic, offset), &value);
+        }
+        let spliced = broker.metrics().sum("ringlog_sent_bytes_total", &[("path", "splice")]);
+        assert_eq!(spliced, 0.0, "{wrapper}");
+        assert_eq!(broker.lines_with("local consumers get copies").len(), 1, "{wrapper}");
+    }
 }
