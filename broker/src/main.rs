@@ -358,5 +358,16 @@ fn machine() -> anyhow::Result<MachineResources> {
     let memory = field(&meminfo, "MemTotal:")?;
     let kib = memory.split_whitespace().next().and_then(|n| n.parse::<u64>().ok());
     let memory_bytes = kib.with_context(|| format!("MemTotal: {memory}"))? << 10;
-    Ok(MachineResources { cpus: cores, siblings, memory_bytes, limits: CgroupLimits::of_process() })
+    // The kernel derives this from `vm.dirty_background_bytes` or `vm.dirty_background_ratio`.
+    // Sandboxes such as gVisor do not tell it, and do no write-back of their own.
+    let dirty_pages = read("/proc/vmstat")
+        .and_then(|vmstat| Ok(field(&vmstat, "nr_dirty_background_threshold")?.parse::<u64>()?));
+    let page_bytes = rustix::param::page_size() as u64;
+    Ok(MachineResources {
+        cpus: cores,
+        siblings,
+        memory_bytes,
+        dirty_bytes_max: dirty_pages.map_or(u64::MAX, |pages| pages * page_bytes),
+        limits: CgroupLimits::of_process(),
+    })
 }

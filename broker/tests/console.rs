@@ -42,6 +42,7 @@ fn configure(flags: Flags) -> Result<Config, ConfigError> {
         siblings: vec![],
         limits: Default::default(),
         memory_bytes: 4 << 30,
+        dirty_bytes_max: u64::MAX,
     };
     Config::resolve(flags, weaker, &machine)
 }

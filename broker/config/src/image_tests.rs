@@ -56,8 +56,13 @@ fn resolve(start: Start, files: &[(&str, &str)], variables: &str) -> Result<Conf
     sources.add_environment(pairs.map(|(name, value)| (name.into(), value.into())));
     sources.add_flags(flags);
     let limits = CgroupLimits::default();
-    let machine =
-        MachineResources { cpus: vec![0], siblings: vec![], limits, memory_bytes: 1 << 30 };
+    let machine = MachineResources {
+        cpus: vec![0],
+        siblings: vec![],
+        limits,
+        memory_bytes: 1 << 30,
+        dirty_bytes_max: u64::MAX,
+    };
     let config = Config::from_sources(sources, &machine);
     fs::remove_dir_all(&root).unwrap();
     config.map_err(|error| error.to_string())

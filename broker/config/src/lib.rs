@@ -122,6 +122,8 @@ pub struct Config {
     pub io: IoMode,
     /// The size of one journal in bytes. With 0, there is no journal.
     pub journal_size: u64,
+    /// One journal's part of the dirty bytes that Linux allows before it writes them back.
+    pub journal_dirty_bytes_max: u64,
     /// Whether the node's threads use io_uring or epoll.
     pub io_backend: IoBackend,
     /// How fetched records are sent: from memory or with zero-copy sends.

@@ -21,6 +21,8 @@ pub struct MachineResources {
     pub siblings: Vec<usize>,
     /// The physical memory, in bytes.
     pub memory_bytes: u64,
+    /// With more dirty bytes than this in the page cache, Linux begins to write them back.
+    pub dirty_bytes_max: u64,
     /// The limits of the process's control groups.
     pub limits: CgroupLimits,
 }

@@ -98,6 +98,8 @@ impl Config {
         let memory_per_dir = memory_per_shard / directories.log_dirs.len().max(1) as u64;
         let journal = memory::journal_size(flags.journal_size.as_deref(), memory_per_dir, shards);
         let journal_size = report.check(origins.of("--journal-size"), journal).unwrap_or_default();
+        let cached_journals = (shards * directories.log_dirs.len().max(1)) as u64;
+        let journal_dirty_bytes_max = machine.dirty_bytes_max / cached_journals;
         let coalesce = coalesce_time(flags.coalesce_micros);
         let coalesce = report.check(origins.of("--coalesce-micros"), coalesce).unwrap_or_default();
         if !report.problems.is_empty() {
@@ -127,6 +129,7 @@ impl Config {
             durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
             io: flags.io.unwrap_or(IoMode::Auto),
             journal_size,
+            journal_dirty_bytes_max,
             io_backend: flags.io_backend.unwrap_or(IoBackend::Auto),
             fetch_path: flags.fetch_path.unwrap_or(FetchPath::Auto),
             memory_per_shard,

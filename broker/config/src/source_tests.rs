@@ -43,6 +43,7 @@ fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, ConfigErr
             siblings: vec![],
             limits: Default::default(),
             memory_bytes: 1 << 30,
+            dirty_bytes_max: u64::MAX,
         },
     )
 }

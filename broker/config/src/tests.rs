@@ -13,6 +13,7 @@ fn machine() -> MachineResources {
         siblings: vec![],
         limits: Default::default(),
         memory_bytes: 8 << 30,
+        dirty_bytes_max: u64::MAX,
     }
 }
 
@@ -90,6 +91,14 @@ fn shards_are_as_many_as_may_run() {
     assert_eq!(of(Some(15), None), (2, false));
     assert_eq!(of(Some(80), None), (8, false), "the other hyperthreads are not ours");
     assert_eq!(of(Some(160), None), (8, true));
+}
+
+#[test]
+fn the_journals_of_all_shards_and_directories_divide_the_allowed_dirty_pages() {
+    let machine = MachineResources { dirty_bytes_max: 48 << 20, ..machine() };
+    let flags = Flags { set: vec!["log.dirs=/a,/b,/c".into()], ..Flags::default() };
+    let config = Config::resolve(flags, Flags::default(), &machine).unwrap();
+    assert_eq!((config.shards, config.journal_dirty_bytes_max), (2, 8 << 20));
 }
 
 #[test]

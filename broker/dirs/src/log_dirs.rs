@@ -54,6 +54,8 @@ pub struct LogDir {
     pub growth: FileGrowth,
     /// The size of each of its journals in bytes. With 0, there is no journal.
     pub journal_size: u64,
+    /// How many bytes of the page cache each journal may keep dirty before Linux writes it back.
+    pub journal_dirty_bytes_max: u64,
     /// The free space of its volume.
     pub space: Arc<DiskSpace>,
     /// Removes the directories of deleted partitions.

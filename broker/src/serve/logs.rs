@@ -333,6 +333,7 @@ fn prepare(
             path: absolute(data.root()).display().to_string(),
             growth: probe_volume(&data),
             journal_size: journals::fit_to_volume(config, &data),
+            journal_dirty_bytes_max: config.journal_dirty_bytes_max,
             deleted: Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space))),
             condition: Default::default(),
             data,

@@ -212,6 +212,7 @@ fn resolve(path: &Path, options: &Options) -> Config {
         siblings: vec![],
         limits: Default::default(),
         memory_bytes: 4 << 30,
+        dirty_bytes_max: u64::MAX,
     };
     Config::resolve(flags, Flags::default(), &machine).expect("a good configuration")
 }

@@ -53,6 +53,7 @@ fn configure(file: &str, variables: &[(&str, &str)], flags: Flags) -> Result<Con
         siblings: vec![],
         limits: Default::default(),
         memory_bytes: 4 << 30,
+        dirty_bytes_max: u64::MAX,
     };
     Config::from_sources(sources, &machine)
 }

@@ -94,6 +94,7 @@ fn start_shards(journals: Journals) -> ShardSender<Message> {
         volume: Arc::new(data.volume().unwrap()),
         growth: FileGrowth::Allocated,
         journal_size: if has_journal { JOURNAL_BYTES } else { 0 },
+        journal_dirty_bytes_max: u64::MAX,
         deleted: Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space))),
         condition: Default::default(),
         lock: Arc::new(data.lock(".lock").unwrap().unwrap()),

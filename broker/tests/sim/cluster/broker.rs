@@ -204,6 +204,8 @@ impl Broker {
             siblings: vec![],
             limits: Default::default(),
             memory_bytes: shards.max(2) as u64 * (256 << 20),
+            // Every other broker has a host that was tuned for Kafka.
+            dirty_bytes_max: if self.id % 2 == 1 { 4 << 20 } else { u64::MAX },
         };
         let mut config =
             Config::resolve(self.flags.borrow().clone(), Flags::default(), &hardware).unwrap();

@@ -35,8 +35,23 @@ pub const RESERVE: Fraction = Fraction(16);
 pub const BUSY_FILES_ROOM: Fraction = Fraction(4);
 /// Of that room, this much of the journal is left to those of them that have few records in it.
 pub const QUIET_BUSY_FILES_ROOM: Fraction = Fraction(8);
-/// A file is full at this size.
+/// A file is full at this part of the *working size*. That is the journal's size, or less if Linux
+/// allows fewer dirty pages. [`OVERDUE`] of the working size is where early writes begin, and a pin
+/// covers [`STRIDE`] of it.
 pub const FILE: Fraction = Fraction(12);
+
+/// The working size leaves this part of the allowed dirty pages to other files, and to the files of
+/// the journal that have grown in a burst.
+pub const DIRTY_MARGIN: Fraction = Fraction(4);
+/// The smallest working size, in bytes. Each file then still takes a whole frame.
+pub const WORKING_BYTES_MIN: u64 = 4 << 20;
+/// The most writes in a second with which all shards together keep their journals within the
+/// working size, on one volume. More would cost more CPU time than the write-back that they save.
+pub const EARLY_WRITES_PER_SECOND: u32 = 8000;
+/// The most early writes that a shard asks for in one turn.
+pub const EARLY_WRITES_PER_TURN: u32 = 16;
+
+const _: () = assert!(FILE.of(WORKING_BYTES_MIN) >= FRAME_BYTES_MAX as u64);
 
 const _: () = {
     let size = 3 << 20;

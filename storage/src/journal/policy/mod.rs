@@ -26,6 +26,7 @@
 //! - A log learns that its records are journaled only if every operation of the group succeeded.
 //! - No frame overwrites an entry that a log still needs (see [`space`]).
 
+mod early_writes;
 mod limits;
 mod logs;
 mod rotation;
@@ -36,6 +37,7 @@ mod tests;
 
 use std::time::Instant;
 
+use self::early_writes::EarlyWrites;
 use self::limits::{
     BRIDGED_SPAN, BUSY_FILES_ROOM, EMPTYING_AGE, ERASURE_AGE, ERASURE_STEP, ERROR_PAUSE,
     GROUP_TIME_MAX, GROWTH_BYTES, LOGS_PER_TICK, OVERDUE, QUIET_BUSY_FILES_ROOM, QUIET_LOGS_MAX,
@@ -126,6 +128,8 @@ pub struct JournalPolicy<T: LogTable> {
     mode: JournalWriteMode,
     space: JournalSpace<T>,
     rotation: FileRotation,
+    /// Present if Linux would write back a journal that uses its whole size.
+    early_writes: Option<EarlyWrites>,
     /// Whether a frame has to release a file, even if there are no records.
     wants_frame: bool,
     slowness: Option<VolumeSlowness>,
@@ -143,16 +147,23 @@ pub struct JournalPolicy<T: LogTable> {
 }
 
 impl<T: LogTable> JournalPolicy<T> {
-    /// The policy for an empty journal of `size` bytes, whose first file is open.
-    pub fn new(dir: T::Dir, kind: JournalKind, size: u64) -> Self {
+    /// The policy for an empty journal of `size` bytes, whose first file is open. Linux writes a
+    /// cached journal back if it has more than `dirty_bytes_max` in the page cache.
+    pub fn new(dir: T::Dir, kind: JournalKind, size: u64, dirty_bytes_max: u64) -> Self {
         assert!(size > 0, "a journal has room");
         let size = size.next_multiple_of(BLOCK_BYTES);
+        let early_writes = match kind {
+            JournalKind::Cached => EarlyWrites::new(size, dirty_bytes_max),
+            JournalKind::Flushed => None,
+        };
+        let working_size = early_writes.as_ref().map_or(size, |early| early.working_size);
         JournalPolicy {
             dir,
             kind,
             mode: JournalWriteMode::Submitted,
-            space: JournalSpace::new(kind, size),
-            rotation: FileRotation::new(kind, size),
+            space: JournalSpace::new(kind, size, working_size),
+            rotation: FileRotation::new(kind, working_size),
+            early_writes,
             wants_frame: false,
             slowness: None,
             is_overloaded: false,
@@ -220,6 +231,13 @@ impl<T: LogTable> JournalPolicy<T> {
         let overdue = self.space.head().saturating_sub(OVERDUE.of(self.space.size));
         self.space.release(logs);
         self.space.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
+        if let Some(early_writes) = &mut self.early_writes {
+            early_writes.demand(now, &mut self.space, logs, conditions);
+            // A slow volume fills the journal. Small files would then outgrow their size and get
+            // new pages each time, although Linux writes them back anyway.
+            let is_slow = self.slowness.is_some();
+            self.rotation.resize(if is_slow { self.space.size } else { early_writes.working_size });
+        }
         let stop = conditions.is_stopping.then_some(BypassReason::Stopping);
         let is_late = self.kind == JournalKind::Cached
             && self.phase == GroupCommitPhase::Writing

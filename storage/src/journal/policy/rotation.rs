@@ -83,10 +83,10 @@ pub struct FileRotation {
 }
 
 impl FileRotation {
-    pub fn new(kind: JournalKind, size: u64) -> FileRotation {
+    pub fn new(kind: JournalKind, working_size: u64) -> FileRotation {
         FileRotation {
             kind,
-            file_bytes: FILE.of(size),
+            file_bytes: FILE.of(working_size),
             files: Default::default(),
             active: 0,
             start: 0,
@@ -97,6 +97,13 @@ impl FileRotation {
             search_from: 0,
             is_review_due: false,
         }
+    }
+
+    /// Sizes the files for a journal that uses this many bytes. One that has become too large is
+    /// emptied instead of reused.
+    #[inline]
+    pub fn resize(&mut self, working_size: u64) {
+        self.file_bytes = FILE.of(working_size);
     }
 
     /// Whether a file is too old for new records.

@@ -56,6 +56,8 @@ pub struct JournalConditions {
     pub spare_disk_bytes: u64,
     /// Whether the disk does not keep up, so that the logs write through the page cache.
     pub is_volume_behind: bool,
+    /// Whether logs of this shard wait for their turn to write.
+    pub has_queued_writes: bool,
     /// Whether the broker has other disks too.
     pub has_other_disks: bool,
     /// How many shards have their journals on the disk.

@@ -27,6 +27,8 @@ pub struct JournalSpace<T: LogTable> {
     kind: JournalKind,
     /// The journal's size in bytes.
     pub size: u64,
+    /// How many bytes of the journal one pin covers.
+    reach: u64,
     /// Where the next frame begins.
     head: u64,
     /// Oldest first. Pins are numbered in the order in which they are made.
@@ -38,8 +40,9 @@ pub struct JournalSpace<T: LogTable> {
 }
 
 impl<T: LogTable> JournalSpace<T> {
-    pub fn new(kind: JournalKind, size: u64) -> JournalSpace<T> {
-        JournalSpace { kind, size, head: 0, pins: VecDeque::new(), first: 0, demanded: 0 }
+    pub fn new(kind: JournalKind, size: u64, working_size: u64) -> JournalSpace<T> {
+        let reach = STRIDE.of(working_size);
+        JournalSpace { kind, size, reach, head: 0, pins: VecDeque::new(), first: 0, demanded: 0 }
     }
 
     #[inline]
@@ -99,9 +102,8 @@ impl<T: LogTable> JournalSpace<T> {
         let file = extent.file;
         let position = extent.positions.end;
         let last = usage.last_pin.filter(|number| *number >= self.demanded);
-        let reach = STRIDE.of(self.size);
         match last.map(|number| &mut self.pins[(number - self.first) as usize]) {
-            Some(pin) if pin.file == file && sequence < pin.sequence + reach => {
+            Some(pin) if pin.file == file && sequence < pin.sequence + self.reach => {
                 pin.position = position;
             }
             _ => {
@@ -151,9 +153,11 @@ impl<T: LogTable> JournalSpace<T> {
     }
 
     /// Has logs store what they have pinned before `sequence`, for at most `count` needed pins.
+    /// Returns how many there were.
     #[inline]
-    pub fn demand(&mut self, logs: &mut T, sequence: u64, mut count: usize) {
-        while count > 0
+    pub fn demand(&mut self, logs: &mut T, sequence: u64, count: usize) -> usize {
+        let mut needed = 0;
+        while needed < count
             && let Some(pin) = self.pins.get((self.demanded - self.first) as usize)
             && pin.sequence < sequence
         {
@@ -162,9 +166,10 @@ impl<T: LogTable> JournalSpace<T> {
             {
                 log.demand(self.kind, pin.file, pin.position);
                 logs.wake(pin.key);
-                count -= 1;
+                needed += 1;
             }
             self.demanded += 1;
         }
+        needed
     }
 }

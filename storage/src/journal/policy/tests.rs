@@ -18,6 +18,7 @@ const TOLERABLE: JournalConditions = JournalConditions {
     has_stranded_logs: false,
     spare_disk_bytes: 6 * SIZE + 1,
     is_volume_behind: false,
+    has_queued_writes: false,
     has_other_disks: false,
     shards: 3,
     is_short_of_memory: false,
@@ -70,7 +71,7 @@ impl Bench {
     /// An open journal, and `count` logs that have stored one record each.
     fn new(kind: JournalKind, count: usize) -> Bench {
         let mut bench = Bench {
-            policy: JournalPolicy::new((), kind, SIZE),
+            policy: JournalPolicy::new((), kind, SIZE, u64::MAX),
             logs: Vec::new(),
             fences: JournalFences::default(),
             memory: SimMemory::new(64 << 20),
@@ -269,7 +270,7 @@ fn a_flush_follows_the_last_write_and_the_next_group_waits_for_it() {
 #[test]
 fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flush() {
     let mut bench = Bench::new(JournalKind::Cached, 1);
-    bench.policy = JournalPolicy::new((), JournalKind::Cached, SIZE);
+    bench.policy = JournalPolicy::new((), JournalKind::Cached, SIZE, u64::MAX);
     bench.conditions.has_other_disks = true;
     assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::NoJournal));
     bench.turn(Duration::ZERO);
@@ -515,7 +516,7 @@ fn an_idle_journal_empties_its_file_after_a_frame_has_released_it() {
 fn many_slow_logs_are_written_before_the_write_back_only_if_that_saves_bytes() {
     for (bytes, seconds) in [(10_000, 20), (200, 75)] {
         let mut bench = Bench::new(JournalKind::Cached, 200);
-        bench.policy = JournalPolicy::new((), JournalKind::Cached, 8 * SIZE);
+        bench.policy = JournalPolicy::new((), JournalKind::Cached, 8 * SIZE, u64::MAX);
         bench.conditions.spare_disk_bytes = u64::MAX;
         bench.turn(Duration::ZERO);
         for key in 0..200 {
@@ -526,6 +527,75 @@ fn many_slow_logs_are_written_before_the_write_back_only_if_that_saves_bytes() {
             !bench.writers().is_empty()
         });
         assert_eq!(first, Some(seconds));
+    }
+}
+
+/// A journal of 64 MiB, in which 40 logs have a record that lies just over 4 MiB back.
+fn with_dirty_limit(kind: JournalKind, dirty_bytes_max: u64) -> Bench {
+    let mut bench = Bench::new(kind, 41);
+    bench.policy = JournalPolicy::new((), kind, 64 * SIZE, dirty_bytes_max);
+    bench.conditions.spare_disk_bytes = u64::MAX;
+    bench.turn(Duration::ZERO);
+    for key in 0..40 {
+        assert_eq!(bench.produce(key, 1), WriteRoute::Journal);
+    }
+    for _ in bench.write(4 * SIZE + 1) {
+        if kind == JournalKind::Flushed && bench.done() == JournalGroupProgress::Flush {
+            assert_eq!(bench.done(), JournalGroupProgress::Ended);
+        }
+    }
+    bench
+}
+
+#[test]
+fn logs_write_early_only_where_linux_would_write_the_journal_back() {
+    for (kind, dirty_bytes_max, writers) in [
+        (JournalKind::Cached, 10 * SIZE, 16),
+        (JournalKind::Cached, 0, 16),
+        (JournalKind::Cached, 11 * SIZE, 0),
+        (JournalKind::Cached, u64::MAX, 0),
+        (JournalKind::Flushed, 8 * SIZE, 0),
+    ] {
+        let mut bench = with_dirty_limit(kind, dirty_bytes_max);
+        bench.turn(SECOND);
+        assert_eq!(bench.writers(), Vec::from_iter(0..writers), "{kind:?}, {dirty_bytes_max}");
+    }
+}
+
+#[test]
+fn early_writes_keep_to_their_rate_and_leave_a_busy_volume_alone() {
+    let mut bench = with_dirty_limit(JournalKind::Cached, 8 * SIZE);
+    // Three shards share 8,000 writes in a second.
+    let interval = Duration::from_micros(375);
+    for (later, has_queued_writes, is_volume_behind, writers) in [
+        (SECOND, true, false, 0),
+        (SECOND, false, true, 0),
+        (SECOND, false, false, 16),
+        (interval / 2, false, false, 16),
+        (interval / 2, false, false, 17),
+        (3 * interval, false, false, 20),
+        (SECOND, false, false, 36),
+    ] {
+        bench.conditions =
+            JournalConditions { has_queued_writes, is_volume_behind, ..bench.conditions };
+        bench.turn(later);
+        assert_eq!(bench.writers().len(), writers);
+    }
+    // The rest of the journal still takes records.
+    bench.journal(40, 40 * SIZE);
+    assert!(bench.is_durable(40));
+}
+
+#[test]
+fn a_small_working_size_has_small_files_unless_the_volume_is_slow() {
+    for (is_volume_behind, rotates) in [(false, true), (true, false)] {
+        let mut bench = with_dirty_limit(JournalKind::Cached, 8 * SIZE);
+        bench.conditions.is_volume_behind = is_volume_behind;
+        bench.turn(SECOND);
+        bench.turn(SECOND);
+        let job = bench.policy.next_file_job(bench.now).expect("the file is at least half full");
+        bench.policy.file_job_done(job, true);
+        assert_eq!(bench.policy.rotate(bench.now), rotates);
     }
 }
 

@@ -15,6 +15,7 @@ mod writing;
 use std::io;
 
 use ringlog_dirs::log_dirs::LogDirs;
+use ringlog_dirs::scheduler::IoClass;
 use ringlog_ids::DirIndex;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
@@ -60,11 +61,14 @@ impl Journals {
             || cx.logs.held_bytes > cx.reactor.pool().budget_bytes() as u64 / 2;
         for (dir, journals) in DirIndex::enumerate(&mut self.0) {
             let available = cx.dirs.open[dir].space.available();
+            let scheduler = &cx.disk.dirs[dir].scheduler;
+            let has_queued_writes = scheduler.queued(IoClass::Behind).next().is_some();
             let conditions = JournalConditions {
                 is_stopping: cx.is_stopping,
                 has_stranded_logs: !cx.disk.dirs[dir].fences.stranded.is_empty(),
                 spare_disk_bytes: available.saturating_sub(PREALLOCATION_KEEP_BYTES),
-                is_volume_behind: cx.disk.dirs[dir].scheduler.is_behind(cx.reactor.now()),
+                is_volume_behind: scheduler.is_behind(cx.reactor.now()),
+                has_queued_writes,
                 has_other_disks: cx.dirs.are_several(),
                 shards: cx.settings.shards as u64,
                 is_short_of_memory: is_short_of_memory

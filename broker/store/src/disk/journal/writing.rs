@@ -3,7 +3,7 @@
 use std::io;
 
 use ringlog_dirs::journal_files;
-use ringlog_dirs::log_dirs::LogDirs;
+use ringlog_dirs::log_dirs::{LogDir, LogDirs};
 use ringlog_dirs::scheduler::IoClass;
 use ringlog_ids::DirIndex;
 use ringlog_metrics::DiskOpCategory;
@@ -41,7 +41,8 @@ pub struct Journal {
 
 impl Journal {
     pub fn new(dirs: &LogDirs, dir: DirIndex, name: JournalName, file: File) -> Journal {
-        let policy = JournalPolicy::new(dir, name.kind, dirs.open[dir].journal_size);
+        let LogDir { journal_size, journal_dirty_bytes_max, .. } = dirs.open[dir];
+        let policy = JournalPolicy::new(dir, name.kind, journal_size, journal_dirty_bytes_max);
         let frame = FrameBuilder::default();
         Journal { policy, dir, name, file, other_file: None, frame, extents: Vec::new() }
     }
