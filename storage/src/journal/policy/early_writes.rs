@@ -10,7 +10,8 @@
 use std::time::{Duration, Instant};
 
 use super::limits::{
-    DIRTY_MARGIN, EARLY_WRITES_PER_SECOND, EARLY_WRITES_PER_TURN, OVERDUE, WORKING_BYTES_MIN,
+    DIRTY_MARGIN, EARLY_WRITES_PER_SECOND, EARLY_WRITES_PER_TURN, OUTGROWN_TICKS, OVERDUE,
+    WORKING_BYTES_MIN,
 };
 use super::space::JournalSpace;
 use super::{JournalConditions, LogTable};
@@ -21,6 +22,8 @@ pub struct EarlyWrites {
     pub working_size: u64,
     /// The writes so far have used up the allowed rate until this time.
     used_until: Option<Instant>,
+    /// Rises with each tick that finds the journal above its working size, and else falls.
+    excess_ticks: u8,
 }
 
 impl EarlyWrites {
@@ -29,7 +32,24 @@ impl EarlyWrites {
     pub fn new(size: u64, dirty_bytes_max: u64) -> Option<EarlyWrites> {
         let working_size = dirty_bytes_max - DIRTY_MARGIN.of(dirty_bytes_max);
         let working_size = working_size.max(WORKING_BYTES_MIN);
-        (working_size < size).then_some(EarlyWrites { working_size, used_until: None })
+        (working_size < size).then_some(EarlyWrites {
+            working_size,
+            used_until: None,
+            excess_ticks: 0,
+        })
+    }
+
+    /// Once a second, with the bytes that a journal of `size` has `used`: returns the working size
+    /// for its files. In a journal that has outgrown it, small files would overflow and get new
+    /// pages each time, although Linux writes them back anyway.
+    pub fn review(&mut self, used: u64, size: u64) -> u64 {
+        self.excess_ticks = if used > self.working_size {
+            // One tick more keeps a single low reading from shrinking the files.
+            (self.excess_ticks + 1).min(OUTGROWN_TICKS + 1)
+        } else {
+            self.excess_ticks.saturating_sub(1)
+        };
+        if self.excess_ticks >= OUTGROWN_TICKS { size } else { self.working_size }
     }
 
     /// Has the logs with the oldest records store them, as far as the rate and the volume allow.

@@ -39,6 +39,9 @@ pub const QUIET_BUSY_FILES_ROOM: Fraction = Fraction(8);
 /// allows fewer dirty pages. [`OVERDUE`] of the working size is where early writes begin, and a pin
 /// covers [`STRIDE`] of it.
 pub const FILE: Fraction = Fraction(12);
+/// A reused file of the cached journal is full this part of a file before its old end. The last
+/// group reaches beyond that point, and would otherwise add dirty pages in each pass.
+pub const OVERSHOOT: Fraction = Fraction(4);
 
 /// The working size leaves this part of the allowed dirty pages to other files, and to the files of
 /// the journal that have grown in a burst.
@@ -50,6 +53,9 @@ pub const WORKING_BYTES_MIN: u64 = 4 << 20;
 pub const EARLY_WRITES_PER_SECOND: u32 = 8000;
 /// The most early writes that a shard asks for in one turn.
 pub const EARLY_WRITES_PER_TURN: u32 = 16;
+/// A journal has outgrown its working size if it was above it at this many ticks. A stall of the
+/// disk rarely lasts as long.
+pub const OUTGROWN_TICKS: u8 = 2;
 
 const _: () = assert!(FILE.of(WORKING_BYTES_MIN) >= FRAME_BYTES_MAX as u64);
 

@@ -233,10 +233,6 @@ impl<T: LogTable> JournalPolicy<T> {
         self.space.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
         if let Some(early_writes) = &mut self.early_writes {
             early_writes.demand(now, &mut self.space, logs, conditions);
-            // A slow volume fills the journal. Small files would then outgrow their size and get
-            // new pages each time, although Linux writes them back anyway.
-            let is_slow = self.slowness.is_some();
-            self.rotation.resize(if is_slow { self.space.size } else { early_writes.working_size });
         }
         let stop = conditions.is_stopping.then_some(BypassReason::Stopping);
         let is_late = self.kind == JournalKind::Cached
@@ -321,6 +317,9 @@ impl<T: LogTable> JournalPolicy<T> {
         self.space.demand(logs, self.rotation.end_of_files_older_than(now, age), count as usize);
         self.wants_frame = self.rotation.awaits_release(self.space.tail());
         self.rotation.tick();
+        if let Some(early_writes) = &mut self.early_writes {
+            self.rotation.resize(early_writes.review(self.space.used(), self.space.size));
+        }
     }
 
     /// Returns whether the owner has to write the next frames to the file that it has opened last.

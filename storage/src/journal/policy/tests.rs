@@ -587,15 +587,17 @@ fn early_writes_keep_to_their_rate_and_leave_a_busy_volume_alone() {
 }
 
 #[test]
-fn a_small_working_size_has_small_files_unless_the_volume_is_slow() {
-    for (is_volume_behind, rotates) in [(false, true), (true, false)] {
-        let mut bench = with_dirty_limit(JournalKind::Cached, 8 * SIZE);
-        bench.conditions.is_volume_behind = is_volume_behind;
-        bench.turn(SECOND);
-        bench.turn(SECOND);
+fn files_are_small_unless_the_journal_stays_above_its_working_size() {
+    let mut early_writes = EarlyWrites::new(64 * SIZE, 8 * SIZE).unwrap();
+    let used = [7, 6, 7, 7, 7, 7, 6, 7, 6, 6];
+    let working_sizes = used.map(|used| early_writes.review(used * SIZE, 64 * SIZE) / SIZE);
+    assert_eq!(working_sizes, [6, 6, 6, 64, 64, 64, 64, 64, 64, 6]);
+
+    for (dirty_bytes_max, is_file_full) in [(8 * SIZE, true), (u64::MAX, false)] {
+        let mut bench = with_dirty_limit(JournalKind::Cached, dirty_bytes_max);
         let job = bench.policy.next_file_job(bench.now).expect("the file is at least half full");
         bench.policy.file_job_done(job, true);
-        assert_eq!(bench.policy.rotate(bench.now), rotates);
+        assert_eq!(bench.policy.rotate(bench.now), is_file_full);
     }
 }
 
