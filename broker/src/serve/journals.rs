@@ -467,10 +467,6 @@ pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(JournalName, File)
     if config.journal_size == 0 || data.exists(DIR).unwrap_or(true) {
         return Vec::new();
     }
-    if config.journal_dirty_bytes_max < config.journal_size {
-        let what = "Linux allows few dirty pages, so segments are written in smaller pieces";
-        tracing::info!(bytes_per_journal = config.journal_dirty_bytes_max, "{what}");
-    }
     let salt = u128::from_be_bytes(random_uuid().0) as u64;
     let of_shard = |shard| JournalKind::ALL.map(|kind| JournalName { shard, salt, kind });
     let names: Vec<_> = (0..config.shards).flat_map(of_shard).collect();

@@ -36,12 +36,8 @@ pub const BUSY_FILES_ROOM: Fraction = Fraction(4);
 /// Of that room, this much of the journal is left to those of them that have few records in it.
 pub const QUIET_BUSY_FILES_ROOM: Fraction = Fraction(8);
 /// A file is full at this part of the *working size*. That is the journal's size, or less if Linux
-/// allows fewer dirty pages. [`OVERDUE`] of the working size is where early writes begin, and a pin
-/// covers [`STRIDE`] of it.
+/// allows fewer dirty pages. [`OVERDUE`] of the working size is where early writes begin.
 pub const FILE: Fraction = Fraction(12);
-/// A reused file of the cached journal is full this part of a file before its old end. The last
-/// group reaches beyond that point, and would otherwise add dirty pages in each pass.
-pub const OVERSHOOT: Fraction = Fraction(4);
 
 /// The working size leaves this part of the allowed dirty pages to other files, and to the files of
 /// the journal that have grown in a burst.

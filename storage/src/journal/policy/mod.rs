@@ -161,7 +161,7 @@ impl<T: LogTable> JournalPolicy<T> {
             dir,
             kind,
             mode: JournalWriteMode::Submitted,
-            space: JournalSpace::new(kind, size, working_size),
+            space: JournalSpace::new(kind, size),
             rotation: FileRotation::new(kind, working_size),
             early_writes,
             wants_frame: false,
@@ -189,6 +189,11 @@ impl<T: LogTable> JournalPolicy<T> {
     #[inline]
     pub fn mode(&self) -> JournalWriteMode {
         self.mode
+    }
+
+    /// Whether the logs write early, to keep the journal below Linux's limit of dirty pages.
+    pub fn has_early_writes(&self) -> bool {
+        self.early_writes.is_some()
     }
 
     /// The bytes that cannot be reused yet.

@@ -17,7 +17,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::limits::{CACHED_FILE_AGE, FILE, FLUSHED_FILE_AGE, OVERSHOOT};
+use super::limits::{CACHED_FILE_AGE, FILE, FLUSHED_FILE_AGE};
 use crate::journal::{FILES, JournalKind};
 
 /// Blocking work on one of a journal's files, for a helper thread.
@@ -146,12 +146,13 @@ impl FileRotation {
         if self.is_expired(now, self.active) {
             return 0;
         }
-        let overshoot = match self.kind {
-            JournalKind::Cached => OVERSHOOT.of(self.file_bytes),
+        match self.kind {
+            // The last group reaches beyond this position. If that were the file's old end, each
+            // pass would add dirty pages.
+            JournalKind::Cached => self.file_bytes,
             // Deleted records leave this kind only if their whole file is overwritten.
-            JournalKind::Flushed => 0,
-        };
-        self.file_bytes.max(self.files[self.active].frame_bytes.saturating_sub(overshoot))
+            JournalKind::Flushed => self.file_bytes.max(self.files[self.active].frame_bytes),
+        }
     }
 
     /// Makes the next file the active one from the sequence number `head` on, if it is time for
@@ -311,12 +312,12 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "only differences from it matter")]
     fn reused_files_do_not_grow_with_each_pass() {
-        const GROUP_BYTES_MAX: u64 = 1 << 20;
+        const GROUP_BYTES_MAX: u64 = FILE.of(SIZE) / 2;
         let mut rotation = FileRotation::new(JournalKind::Cached, SIZE);
         let now = Instant::now();
         let mut head = 0;
         for step in 0..2000 {
-            head += step * 123_457 % GROUP_BYTES_MAX;
+            head += step * 1_234_567 % GROUP_BYTES_MAX;
             rotation.note_write(rotation.position(head));
             assert!(rotation.active_size() <= FILE.of(SIZE) + GROUP_BYTES_MAX, "at step {step}");
             rotation.release(head);

@@ -27,8 +27,6 @@ pub struct JournalSpace<T: LogTable> {
     kind: JournalKind,
     /// The journal's size in bytes.
     pub size: u64,
-    /// How many bytes of the journal one pin covers.
-    reach: u64,
     /// Where the next frame begins.
     head: u64,
     /// Oldest first. Pins are numbered in the order in which they are made.
@@ -40,9 +38,8 @@ pub struct JournalSpace<T: LogTable> {
 }
 
 impl<T: LogTable> JournalSpace<T> {
-    pub fn new(kind: JournalKind, size: u64, working_size: u64) -> JournalSpace<T> {
-        let reach = STRIDE.of(working_size);
-        JournalSpace { kind, size, reach, head: 0, pins: VecDeque::new(), first: 0, demanded: 0 }
+    pub fn new(kind: JournalKind, size: u64) -> JournalSpace<T> {
+        JournalSpace { kind, size, head: 0, pins: VecDeque::new(), first: 0, demanded: 0 }
     }
 
     #[inline]
@@ -101,9 +98,10 @@ impl<T: LogTable> JournalSpace<T> {
         let sequence = self.head;
         let file = extent.file;
         let position = extent.positions.end;
-        let last = usage.last_pin.filter(|number| *number >= self.demanded);
+        let last = usage.last_pin.filter(|number| *number >= self.demanded.max(usage.open_from));
+        let reach = STRIDE.of(self.size);
         match last.map(|number| &mut self.pins[(number - self.first) as usize]) {
-            Some(pin) if pin.file == file && sequence < pin.sequence + self.reach => {
+            Some(pin) if pin.file == file && sequence < pin.sequence + reach => {
                 pin.position = position;
             }
             _ => {
@@ -162,8 +160,10 @@ impl<T: LogTable> JournalSpace<T> {
             && pin.sequence < sequence
         {
             if self.is_needed(logs, self.demanded)
-                && let Some(LogMut { log, .. }) = logs.log_mut(pin.key, self.kind)
+                && let Some(LogMut { log, usage, .. }) = logs.log_mut(pin.key, self.kind)
             {
+                // The log's write frees its later pins too, unless new records extend them.
+                usage.open_from = self.next_pin();
                 log.demand(self.kind, pin.file, pin.position);
                 logs.wake(pin.key);
                 needed += 1;

@@ -43,6 +43,10 @@ impl Journal {
     pub fn new(dirs: &LogDirs, dir: DirIndex, name: JournalName, file: File) -> Journal {
         let LogDir { journal_size, journal_dirty_bytes_max, .. } = dirs.open[dir];
         let policy = JournalPolicy::new(dir, name.kind, journal_size, journal_dirty_bytes_max);
+        if policy.has_early_writes() && name.shard == 0 {
+            let what = "Linux allows few dirty pages, so segments are written in smaller pieces";
+            tracing::info!(dir = dirs.open[dir].path, "{what}");
+        }
         let frame = FrameBuilder::default();
         Journal { policy, dir, name, file, other_file: None, frame, extents: Vec::new() }
     }
