@@ -21,10 +21,6 @@ use crate::replica::LocalReplica;
 /// fraction of a second, and small brokers often share their machine.
 pub const SMALL_POOL_BYTES: usize = 256 << 20;
 
-/// The shards divide [`SMALL_POOL_BYTES`] of written records that are worth page faults, but each
-/// keeps at least this many bytes. That covers consumers that keep up.
-const KEPT_BYTES_MIN: usize = 16 << 20;
-
 /// While consumers miss the cache, written records may take one in this many bytes of the pool,
 /// even if that costs page faults.
 const BUSY_SHARE: usize = 4;
@@ -37,8 +33,8 @@ const MISS_COUNTS_FOR: Duration = Duration::from_secs(60);
 /// with many logs would create tiny files.
 const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
 
-/// Evicts written records until `bytes` of pre-faulted memory are free. It always keeps the shard's
-/// part of [`SMALL_POOL_BYTES`], or [`BUSY_SHARE`] of the pool if somebody has recently had to read
+/// Evicts written records until `bytes` of pre-faulted memory are free. It always keeps
+/// [`SMALL_POOL_BYTES`] of them, or [`BUSY_SHARE`] of the pool if somebody has recently had to read
 /// from the disk.
 ///
 /// Pre-faulted memory runs out only if the core has no idle time. A shard that then takes the page
@@ -47,8 +43,7 @@ pub fn avoid_page_faults(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) 
     let has_missed = cx.disk.read_at.is_some_and(|at| cx.reactor.now() < at + MISS_COUNTS_FOR);
     let pool = cx.reactor.pool();
     let wanted = if has_missed { pool.budget_bytes() / BUSY_SHARE } else { 0 };
-    let always = (SMALL_POOL_BYTES / cx.settings.shards).max(KEPT_BYTES_MIN);
-    let kept = always.max(wanted) + cx.logs.held_bytes as usize;
+    let kept = SMALL_POOL_BYTES.max(wanted) + cx.logs.held_bytes as usize;
     while !pool.has_touched_capacity(bytes)
         && pool.used_bytes() - pool.reading_bytes() > kept
         && cx.logs.evict_oldest()
