@@ -144,7 +144,7 @@ impl PendingProduces {
     }
 
     /// Tries to append records that no earlier batch is ahead of. Each refusal is noted in
-    /// [`ProducerOrder`], so that the producer's next batch cannot overtake the refused one.
+    /// `ProducerOrder`, so that the producer's next batch cannot overtake the refused one.
     pub(super) fn append_if_leader(
         &mut self,
         cx: &mut Context<'_>,
