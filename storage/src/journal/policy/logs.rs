@@ -46,8 +46,6 @@ pub struct JournalUsage {
     pub(super) is_waiting: bool,
     /// The log's pins before this number are void, because its records were copied again.
     pub(super) first_pin: u64,
-    /// The log's pins before this number take no new records, because it was told to write.
-    pub(super) open_from: u64,
     /// The number of the log's newest pin.
     pub(super) last_pin: Option<u64>,
 }

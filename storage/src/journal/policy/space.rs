@@ -98,7 +98,7 @@ impl<T: LogTable> JournalSpace<T> {
         let sequence = self.head;
         let file = extent.file;
         let position = extent.positions.end;
-        let last = usage.last_pin.filter(|number| *number >= self.demanded.max(usage.open_from));
+        let last = usage.last_pin.filter(|number| *number >= self.demanded);
         let reach = STRIDE.of(self.size);
         match last.map(|number| &mut self.pins[(number - self.first) as usize]) {
             Some(pin) if pin.file == file && sequence < pin.sequence + reach => {
@@ -160,10 +160,8 @@ impl<T: LogTable> JournalSpace<T> {
             && pin.sequence < sequence
         {
             if self.is_needed(logs, self.demanded)
-                && let Some(LogMut { log, usage, .. }) = logs.log_mut(pin.key, self.kind)
+                && let Some(LogMut { log, .. }) = logs.log_mut(pin.key, self.kind)
             {
-                // The log's write frees its later pins too, unless new records extend them.
-                usage.open_from = self.next_pin();
                 log.demand(self.kind, pin.file, pin.position);
                 logs.wake(pin.key);
                 needed += 1;

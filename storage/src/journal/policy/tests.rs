@@ -587,25 +587,6 @@ fn early_writes_keep_to_their_rate_and_leave_a_busy_volume_alone() {
 }
 
 #[test]
-fn a_log_that_has_written_gets_the_whole_distance_until_its_next_write() {
-    let mut bench = Bench::new(JournalKind::Cached, 1);
-    // Early writes begin 6 MiB back, and a pin covers 4 MiB.
-    bench.policy = JournalPolicy::new((), JournalKind::Cached, 64 * SIZE, 16 * SIZE);
-    bench.conditions.spare_disk_bytes = u64::MAX;
-    bench.turn(Duration::ZERO);
-    let mut writes = Vec::new();
-    for group in 1..=21 {
-        bench.journal(0, SIZE);
-        bench.turn(Duration::from_millis(10));
-        if bench.writers() == [0] {
-            bench.store(0);
-            writes.push(group);
-        }
-    }
-    assert_eq!(writes, [7, 14, 21]);
-}
-
-#[test]
 fn files_are_small_unless_the_journal_stays_above_its_working_size() {
     let mut early_writes = EarlyWrites::new(64 * SIZE, 8 * SIZE).unwrap();
     let used = [7, 6, 7, 7, 7, 7, 6, 7, 6, 6];
