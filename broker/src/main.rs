@@ -359,7 +359,7 @@ fn machine() -> anyhow::Result<MachineResources> {
     let kib = memory.split_whitespace().next().and_then(|n| n.parse::<u64>().ok());
     let memory_bytes = kib.with_context(|| format!("MemTotal: {memory}"))? << 10;
     // The kernel derives this from `vm.dirty_background_bytes` or `vm.dirty_background_ratio`.
-    // Sandboxes such as gVisor do not tell it, and do no write-back of their own.
+    // It only saves writes, so a sandbox that hides it must not stop the start.
     let dirty_pages = read("/proc/vmstat")
         .and_then(|vmstat| Ok(field(&vmstat, "nr_dirty_background_threshold")?.parse::<u64>()?));
     let page_bytes = rustix::param::page_size() as u64;

@@ -22,7 +22,7 @@ pub struct EarlyWrites {
     pub working_size: u64,
     /// The writes so far have used up the allowed rate until this time.
     used_until: Option<Instant>,
-    /// Rises with each tick that finds the journal above its working size, and else falls.
+    /// Rises with each tick that finds the journal above its working size. Falls otherwise.
     excess_ticks: u8,
 }
 
