@@ -162,6 +162,9 @@ impl StartingBroker {
         config.http_listen = bound.map(|(listen, address)| HttpListen { address, ..listen });
         signing_keys::start(&config, &status)?;
         cpu_limit::watch(&config, clocks, &status)?;
+        if ringlog_node::spare_bytes_max(&config) < config.spare_memory {
+            tracing::warn!("vm.overcommit_memory is 2, so the node uses no --spare-memory");
+        }
         let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
         let (lock, contents, additional) = take_directory(&data, &config)?;
@@ -404,7 +407,7 @@ pub(crate) fn shard_config(config: &Config) -> ShardConfig {
         backend: config.io_backend.demanded(),
         spin: config.spin,
         coalesce: config.coalesce,
-        memory: config.pool_capacity() + ringlog_node::borrowed_bytes_max(config),
+        memory: ringlog_node::pool_address_bytes(config),
         zero_copy: match config.fetch_path {
             FetchPath::Auto => ZeroCopy::Auto,
             FetchPath::Copy => ZeroCopy::Never,

@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use crate::common::process::{Launch, Process};
+use crate::common::process::{Launch, Process, Signal};
 use crate::common::records::batch;
 use crate::common::{Dir, wait_until};
+use crate::spare_memory;
 
 /// A new control group below that of the tests. It is removed when this is dropped.
 struct Group(PathBuf);
@@ -124,4 +126,27 @@ fn a_cpuset_that_is_cut_is_reported() {
     await_warning(&broker, "cpuset was cut to 1 of the 2 CPUs", true);
     group.set("cpuset.cpus", &all);
     await_warning(&broker, "cpuset", false);
+}
+
+#[test]
+#[ignore = "needs root and cgroup v1"]
+fn another_program_gets_the_spare_memory_of_a_stopped_broker_and_no_record_changes() {
+    let group = Group::new("memory");
+    group.set("memory.limit_in_bytes", "400M");
+    group.set("memory.swappiness", "0");
+    let broker = start_in(&group.0, r#"exec "$@""#, "--shards 1");
+    let mut client = broker.client();
+    let topic = client.create("t", 1);
+    let end = spare_memory::fill(&broker, &mut client, &topic, 150);
+
+    // The broker has 100 MiB of its own, so this fits only if Linux takes most of the rest. And it
+    // cannot count on the broker's help.
+    broker.signal(Signal::STOP).unwrap();
+    let join = format!("echo $$ >{}/cgroup.procs", group.0.display());
+    let script = format!("{join}; exec dd if=/dev/zero of=/dev/null bs=210M count=1");
+    assert!(Command::new("sh").args(["-c", &script]).output().unwrap().status.success());
+    broker.signal(Signal::CONT).unwrap();
+
+    spare_memory::check(&mut client, &topic, end - 200..end);
+    assert!(broker.metrics().sum("ringlog_spare_memory_misses_total", &[]) > 0.0);
 }

@@ -76,6 +76,7 @@ mod share_fetching;
 mod share_groups;
 mod share_state;
 mod sockets;
+mod spare_memory;
 mod splicing;
 mod stored_data;
 mod strangers;

@@ -46,6 +46,13 @@ pub fn stats() -> ProcessStats {
     }
 }
 
+/// The bytes that Linux could give to programs without swapping. They include its page cache, and
+/// the [parked](crate::buf::ParkedSlice) pages of this process.
+pub fn available_memory_bytes() -> Option<u64> {
+    let meminfo = fs::read_to_string("/proc/meminfo").ok()?;
+    number_after(&meminfo, "MemAvailable:").map(|kib| kib << 10)
+}
+
 /// A thread of this process.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadInfo(rustix::thread::Pid);

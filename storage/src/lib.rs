@@ -52,6 +52,7 @@ pub use log::{
     ReadPlan, RecoveryHint, RecoveryReport, RemoteLogState, SEALED_INDEXES_MAX, SegmentCheck,
     SegmentCheckResult, SegmentExtent, SegmentUpload, StoredBatches, TimestampAndOffset,
     TimestampLookupStep, TimestampReadPlan, TruncatedTail, Truncation, TruncationReason,
-    TxnIndexReadPlan, UnstoredRecords, UploadEnd, UploadError, UploadPiece, mark_lost_start,
+    TxnIndexReadPlan, UnstoredRecords, UploadEnd, UploadError, UploadPiece, WrittenBatches,
+    mark_lost_start,
 };
 pub use ops::*;

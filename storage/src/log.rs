@@ -60,6 +60,7 @@ pub use copy::{CopyError, LogCopy, StoredBatches};
 pub use failure::{FailedOperation, LogFailure};
 pub use gaps::{GapRefill, mark_lost_start};
 pub use look_back::LookBack;
+pub use memory::WrittenBatches;
 pub use open::{OpenError, RecoveryHint, RecoveryReport, TruncatedTail, TruncationReason};
 pub use prefetch::PrefetchStage;
 pub use read::{

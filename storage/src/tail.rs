@@ -156,6 +156,14 @@ impl<C: Chunk> TailCache<C> {
         self.chunks.front().map(|placed| &placed.chunk)
     }
 
+    /// The first batch that begins in the oldest chunk, if all of that chunk lies below position
+    /// `clean`. Also the first batch that begins in a later chunk, if there is one.
+    pub fn oldest_batches(&self, clean: u64) -> Option<(BatchPosition, Option<BatchPosition>)> {
+        let oldest = self.chunks.front().filter(|oldest| self.is_clean(oldest, clean))?;
+        let later = self.chunks.iter().skip(1).find_map(|placed| placed.first_batch);
+        Some((oldest.first_batch?, later))
+    }
+
     /// Bytes that still fit the last chunk.
     pub fn available(&self) -> usize {
         self.chunks.back().map_or(0, |last| (last.full_at - self.end) as usize)

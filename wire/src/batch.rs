@@ -37,7 +37,7 @@ pub use error::BatchError;
 pub use inflate::{Codecs, INFLATED_BYTES_MAX, STREAMED_BYTES_MAX};
 pub use marker::TransactionEnd;
 pub use record::{Record, RecordHeaderIter, RecordIter, WalkSummary};
-pub use slices::{BatchOutline, BatchRun, end_offset, outlines};
+pub use slices::{BatchOutline, BatchRun, end_offset, has_valid_crc, outlines, parts_in};
 pub use stream::ScannedRecord;
 
 use deflate::BatchCompressor;

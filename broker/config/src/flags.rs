@@ -274,6 +274,11 @@ pub struct Flags {
     /// the machine's memory or of the control group's limit, and at least 32M]
     #[arg(long, env = "RINGLOG_MEMORY", value_name = "SIZE", help_heading = PERFORMANCE)]
     pub memory: Option<String>,
+    /// How many more records the node may cache in memory that nobody else needs. Linux takes that
+    /// memory back at once when another program asks for it [default: half of the machine's memory
+    /// or of the control group's limit, and 0 if you give --memory]
+    #[arg(long, env = "RINGLOG_SPARE_MEMORY", value_name = "SIZE", help_heading = PERFORMANCE)]
+    pub spare_memory: Option<String>,
     /// The kernel interface through which the node uses sockets and files [default: auto]
     #[arg(long, env = "RINGLOG_IO_BACKEND", help_heading = PERFORMANCE)]
     pub io_backend: Option<IoBackend>,
@@ -367,6 +372,7 @@ impl Flags {
             journal_size: self.journal_size.or(weaker.journal_size),
             fetch_path: self.fetch_path.or(weaker.fetch_path),
             memory: self.memory.or(weaker.memory),
+            spare_memory: self.spare_memory.or(weaker.spare_memory),
             shard_balancing: self.shard_balancing.or(weaker.shard_balancing),
             spin_micros: self.spin_micros.or(weaker.spin_micros),
             coalesce_micros: self.coalesce_micros.or(weaker.coalesce_micros),

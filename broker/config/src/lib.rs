@@ -130,6 +130,8 @@ pub struct Config {
     pub fetch_path: FetchPath,
     /// Bytes of memory for each shard.
     pub memory_per_shard: u64,
+    /// The most bytes of spare memory for all shards together.
+    pub spare_memory: u64,
     /// Whether the operator has set `--memory`.
     pub is_memory_granted: bool,
     /// Time an idle shard spins before it sleeps.

@@ -8,7 +8,7 @@ use crate::error::{InvalidValue, invalid};
 use crate::memory::{MEMORY_PER_DEFAULT_SHARD, MEMORY_PER_SHARD_MIN};
 use crate::origin::ConfigReport;
 use crate::sources::ConfigInputs;
-use crate::{SHARDS_MAX, memory};
+use crate::{Flags, SHARDS_MAX, memory};
 
 /// The machine's cores and memory. `main` supplies them, because this module must not read the
 /// environment.
@@ -30,11 +30,31 @@ pub struct MachineResources {
 impl MachineResources {
     /// The bytes of `--memory`.
     pub(crate) fn memory(&self, flag: Option<&str>) -> Result<u64, InvalidValue> {
-        let usable = self.memory_bytes.min(self.limits.memory_bytes.unwrap_or(u64::MAX));
+        let usable = self.usable_bytes();
         let default = (usable / 4).max(MEMORY_PER_SHARD_MIN);
         let bytes = flag.map_or(Ok(default), memory::parse_size)?;
         memory::check_machine(bytes, usable)?;
         Ok(bytes)
+    }
+
+    /// The bytes of `--spare-memory`. An operator who gives `--memory` expects the process to stay
+    /// within that.
+    pub(crate) fn spare_memory(&self, flags: &Flags) -> Result<u64, InvalidValue> {
+        let usable = self.usable_bytes();
+        let default = if flags.memory.is_some() { 0 } else { usable / 2 };
+        let bytes = flags.spare_memory.as_deref().map_or(Ok(default), memory::parse_size)?;
+        if bytes > usable {
+            return Err(invalid!(
+                "expected at most the {} MiB of this machine or container, found {} MiB",
+                usable >> 20,
+                bytes.div_ceil(1 << 20)
+            ));
+        }
+        Ok(bytes)
+    }
+
+    fn usable_bytes(&self) -> u64 {
+        self.memory_bytes.min(self.limits.memory_bytes.unwrap_or(u64::MAX))
     }
 
     /// The number of shards that share `memory` bytes, and the cores to pin them to.

@@ -95,6 +95,7 @@ impl Config {
         let ConfigInputs { flags, mut origins, .. } = sources;
         let memory = memory::per_shard(memory, shards);
         let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
+        let spare = report.check(origins.of("--spare-memory"), machine.spare_memory(&flags));
         let memory_per_dir = memory_per_shard / directories.log_dirs.len().max(1) as u64;
         let journal = memory::journal_size(flags.journal_size.as_deref(), memory_per_dir, shards);
         let journal_size = report.check(origins.of("--journal-size"), journal).unwrap_or_default();
@@ -133,6 +134,7 @@ impl Config {
             io_backend: flags.io_backend.unwrap_or(IoBackend::Auto),
             fetch_path: flags.fetch_path.unwrap_or(FetchPath::Auto),
             memory_per_shard,
+            spare_memory: spare.unwrap_or_default(),
             is_memory_granted: flags.memory.is_some(),
             spin: Duration::from_micros(flags.spin_micros.unwrap_or(SPIN_MICROS)),
             coalesce,

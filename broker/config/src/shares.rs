@@ -13,6 +13,8 @@ const DOWNLOAD_MEMORY_SHARE: u64 = 16;
 const DOWNLOAD_BYTES_MAX: u64 = 64 << 20;
 /// Downloaded records may use 1/6 of a shard's memory. They are evicted like other cached records.
 const DOWNLOAD_CACHE_SHARE: usize = 6;
+/// The allocator may keep 1/16 of a shard's memory for later requests.
+const FREED_HEAP_SHARE: usize = 16;
 
 impl Config {
     /// The schema registry's limit in bytes. It is half of `--memory`, and comes on top of it.
@@ -32,6 +34,18 @@ impl Config {
     /// of their memory.
     pub fn borrowed_bytes_max(&self) -> usize {
         self.memory_per_shard as usize * (self.shards - 1).min(LENDERS_MAX) / 2
+    }
+
+    /// The part of the node's `spare` bytes for a pool with this `budget`. So spare memory follows
+    /// the loans to the busy shards.
+    pub fn spare_bytes_for(&self, budget: usize, spare: u64) -> usize {
+        let memory = self.memory_per_shard * self.shards as u64;
+        (u128::from(spare) * budget as u128 / u128::from(memory)) as usize
+    }
+
+    /// How many bytes of freed heap the allocator may keep for each thread.
+    pub fn freed_heap_bytes(&self) -> usize {
+        self.memory_per_shard as usize / FREED_HEAP_SHARE
     }
 
     /// Bytes of a shard's memory for the downloads in flight.

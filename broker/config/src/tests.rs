@@ -30,6 +30,21 @@ fn defaults_are_embedded() {
 }
 
 #[test]
+fn a_node_uses_spare_memory_unless_it_was_given_a_size() {
+    let spare = |memory: Option<&str>, spare: Option<&str>| {
+        let (memory, spare_memory) = (memory.map(String::from), spare.map(String::from));
+        let config = resolve(Flags { memory, spare_memory, ..Flags::default() });
+        config.map(|config| config.spare_memory).map_err(|error| error.to_string())
+    };
+    assert_eq!(spare(None, None), Ok(4 << 30));
+    assert_eq!(spare(None, Some("0")), Ok(0));
+    assert_eq!(spare(Some("1G"), None), Ok(0));
+    assert_eq!(spare(Some("1G"), Some("6G")), Ok(6 << 30));
+    assert!(spare(None, Some("9G")).unwrap_err().starts_with("--spare-memory: expected at most"));
+    assert!(spare(None, Some("all")).unwrap_err().starts_with("--spare-memory: "));
+}
+
+#[test]
 fn the_host_that_is_listened_on_is_advertised_as_it_was_written() {
     let on = |text: &str| resolve(Flags { listen: Some(text.into()), ..Flags::default() });
     let named = on("localhost:19092").unwrap().listeners.remove(0);

@@ -49,6 +49,7 @@ pub mod resources;
 pub mod share_state;
 pub mod shares;
 pub mod snapshot;
+pub mod spare_memory;
 pub mod status;
 pub mod text;
 pub mod tier;

@@ -74,6 +74,8 @@ pub fn page(snapshots: &[ShardSnapshot], info: &ProcessInfo, names: SeriesNames)
     hanging_transactions(&mut text, snapshots);
     let tier_reads: Vec<_> = shards.iter().map(|shard| shard.metrics.tier_reads).collect();
     text.sums(&crate::tier_reads::SUMS, &tier_reads);
+    let spare_memory: Vec<_> = shards.iter().map(|shard| shard.metrics.spare_memory).collect();
+    text.sums(&crate::spare_memory::SUMS, &spare_memory);
     let shares: Vec<_> = shards.iter().map(|shard| shard.metrics.shares).collect();
     crate::shares::report(&mut text, &shares);
     quotas(&mut text, &shards);

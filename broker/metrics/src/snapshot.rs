@@ -174,6 +174,8 @@ pub struct ShardMetrics {
     pub share_state: crate::share_state::ShareStateCounters,
     /// The reads from the bucket, since the start.
     pub tier_reads: crate::tier_reads::TierReadCounters,
+    /// The reads from spare memory.
+    pub spare_memory: crate::spare_memory::SpareMemoryCounters,
     /// The metrics of share partitions.
     pub shares: crate::shares::ShareMetrics,
     /// Replicas on this shard whose logs are open and usable, whether they lead or follow.

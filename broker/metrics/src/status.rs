@@ -236,6 +236,8 @@ pub struct ProcessStatus {
     pub disconnected_from_stuck: u64,
     /// All zero if the container has never had a CPU limit.
     pub cpu_limit: CpuLimitStatus,
+    /// The bytes that the host and the container can now spare for cached records, if known.
+    pub spare_memory_bytes: Option<u64>,
     /// The limits of the container that were lowered below what the node has taken at its start.
     pub limit_warnings: Vec<String>,
     /// What the shards use, or the controller while there are no shards.

@@ -52,6 +52,7 @@ mod tier;
 pub use self::context::shared::{ClosedLog, ProcessState, SharedMirrors, StoppedShard};
 pub use self::logs::closing::close_logs;
 pub use self::logs::lifecycle::{OpenedLog, open_at_start};
-pub use self::memory::loans::{MemoryLoans, borrowed_bytes_max};
+pub use self::memory::loans::MemoryLoans;
+pub use self::memory::spare::{pool_address_bytes, spare_bytes_max, spare_bytes_of_host};
 pub use self::message::ShardMessage;
 pub use self::service::{ShardStartup, run_shards};

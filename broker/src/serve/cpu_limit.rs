@@ -1,4 +1,5 @@
-//! The thread that watches the container's limits, and whether its CPU limit throttles the node.
+//! The thread that watches the container's limits, whether its CPU limit throttles the node, and
+//! how much memory the host can spare.
 //!
 //! `docker update` and the resizing of a pod change the limits of a running process, and nothing
 //! tells the process. So the thread reads them again and again, also if there were none at first.
@@ -11,8 +12,10 @@ use ringlog_config::Config;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::cpu_limit::{CpuLimitStatus, ThrottleMeter};
 use ringlog_metrics::status::SharedStatus;
+use ringlog_node::spare_bytes_of_host;
 use ringlog_shard::cgroup::CgroupLimits;
 use ringlog_shard::placement::allowed_cpus;
+use ringlog_shard::process::available_memory_bytes;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -105,9 +108,16 @@ impl LimitWatcher {
             self.read_limits();
             self.measure_throttling(clocks);
             status.lock().cpu_limit = self.state;
+            let spare = self.spare_memory_bytes();
+            status.lock().spare_memory_bytes = spare;
             status.lock().limit_warnings.clone_from(&self.warnings);
             std::thread::sleep(INTERVAL);
         }
+    }
+
+    fn spare_memory_bytes(&self) -> Option<u64> {
+        let available = available_memory_bytes()?;
+        Some(spare_bytes_of_host(self.footprint.memory_bytes, available, self.limits.memory_bytes))
     }
 
     fn read_limits(&mut self) {

@@ -5,12 +5,16 @@
 //! start. The default is only a guess at what the machine can spare, so then the pool is claimed as
 //! the caches grow. On a core without idle time, the cache of written records grows only to a part
 //! of the pool; see [`avoid_page_faults`].
+//!
+//! Spare memory grows in the same way. What moves there leaves a hole in the pool. Either the
+//! thread fills that hole with new pages, or the shard takes the pages of other spare records.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use ringlog_budgets::account::MemoryCategory;
 use ringlog_partition::slab::LogKey;
+use ringlog_shard::buf::LARGE_PAGE_BYTES;
 
 use crate::context::Context;
 use crate::files::read::{READ_BYTES_MAX, READING_SHARE};
@@ -28,10 +32,68 @@ const BUSY_SHARE: usize = 4;
 /// How long a read from the disk counts as a sign that the cache is too small.
 const MISS_COUNTS_FOR: Duration = Duration::from_secs(60);
 
+/// With spare memory, 1/16 of the pool is kept free, so that the pre-faulting thread can work
+/// ahead.
+const HEADROOM_SHARE: usize = 16;
+/// That is at most what a full shard fills while the thread waits for a time slice, in bytes.
+const HEADROOM_BYTES_MAX: usize = 64 << 20;
+
+/// Spare records that Linux cannot take, because their page has other contents too, may take 1/8 of
+/// the pool. More would displace the newest records, which most consumers read.
+const STRANDED_SHARE: usize = 8;
+/// They may always take this many bytes, because each page is stranded while its chunks are
+/// evicted.
+const STRANDED_BYTES_MIN: usize = 2 * LARGE_PAGE_BYTES;
+
 /// A segment is rolled to free index memory only if its indexes take at least this many bytes. At
 /// Kafka's default index interval, such a segment has at least 5 MiB. Without this minimum, a shard
 /// with many logs would create tiny files.
 const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
+
+/// Evicts one chunk or run from the pool. Says whether the caches had one.
+pub fn evict(cx: &mut Context<'_, impl StoreMessage>) -> bool {
+    evict_local(cx)
+        || cx.downloads.evict(cx.reactor.steady_ms())
+        || cx.disk.read_cache.evict_stranded(cx.reactor.pool())
+}
+
+/// Evicts the chunk or the run whose turn it is, into spare memory if the shard has any.
+fn evict_local(cx: &mut Context<'_, impl StoreMessage>) -> bool {
+    let pool = cx.reactor.pool();
+    let runs = &mut cx.disk.read_cache;
+    let stranded_max = STRANDED_BYTES_MIN.max(pool.budget_bytes() / STRANDED_SHARE);
+    (pool.stranded_bytes() > stranded_max && runs.evict_stranded(pool))
+        || runs.evict(pool, cx.logs.oldest_serial())
+        || cx.logs.evict_oldest(|log_key, log| {
+            if runs.spare_bytes_max > 0
+                && let Some(batches) = log.next_evicted()
+            {
+                runs.insert_written(pool, log_key, batches);
+            }
+        })
+        || runs.evict(pool, None)
+}
+
+/// Lets spare memory grow as far as the core's idle time or [`SMALL_POOL_BYTES`] allow. Beyond
+/// that, it gives up records, until `bytes` of pre-faulted memory are free.
+#[inline]
+fn recycle_spare_memory(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) {
+    if cx.disk.read_cache.spare_bytes_max == 0 {
+        return;
+    }
+    let budget = cx.reactor.pool().budget_bytes();
+    // A large request overdraws the budget, and must not empty the caches first.
+    let headroom = (budget / HEADROOM_SHARE).clamp(LARGE_PAGE_BYTES, HEADROOM_BYTES_MAX);
+    let bytes = bytes.min(budget / READING_SHARE);
+    while !cx.reactor.pool().has_capacity(bytes + headroom) && evict_local(cx) {}
+    let pool = cx.reactor.pool();
+    // A pool whose budget has no room would return the pages to the system, and gain nothing.
+    while !pool.has_touched_capacity(bytes)
+        && pool.used_bytes() + pool.parked_bytes() > SMALL_POOL_BYTES
+        && pool.has_capacity(bytes + LARGE_PAGE_BYTES)
+        && cx.disk.read_cache.evict_spare(pool)
+    {}
+}
 
 /// Evicts written records until `bytes` of pre-faulted memory are free. It always keeps
 /// [`SMALL_POOL_BYTES`] of them, or [`BUSY_SHARE`] of the pool if somebody has recently had to read
@@ -40,25 +102,39 @@ const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
 /// Pre-faulted memory runs out only if the core has no idle time. A shard that then takes the page
 /// faults itself writes at 0.4 of its rate on a virtual machine (`perf/DECISIONS.md`).
 pub fn avoid_page_faults(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) {
+    recycle_spare_memory(cx, bytes);
     let has_missed = cx.disk.read_at.is_some_and(|at| cx.reactor.now() < at + MISS_COUNTS_FOR);
     let pool = cx.reactor.pool();
     let wanted = if has_missed { pool.budget_bytes() / BUSY_SHARE } else { 0 };
     let kept = SMALL_POOL_BYTES.max(wanted) + cx.logs.held_bytes as usize;
     while !pool.has_touched_capacity(bytes)
         && pool.used_bytes() - pool.reading_bytes() > kept
-        && cx.logs.evict_oldest()
+        && cx.logs.evict_oldest(|_, _| {})
     {}
 }
 
-/// Makes room for a read of `bytes`, and says whether it may begin. A large read needs no more free
-/// memory than one read buffer, and overdraws the budget with the rest.
+/// Makes room for the buffers of a read of `bytes`, and says whether it may begin.
 pub fn may_read(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) -> bool {
+    let pool = cx.reactor.pool();
+    let runs = &mut cx.disk.read_cache;
+    // Few scans are repeated, so what one has left behind is worth no page fault. Spare memory
+    // keeps it better than the pool, where it would be gone just before the scan comes round again.
+    while runs.scanned_bytes() > SMALL_POOL_BYTES
+        && (runs.spare_bytes_max > 0 || !pool.has_touched_capacity(bytes))
+        && runs.evict_scanned(pool)
+    {}
+    recycle_spare_memory(cx, bytes);
+    may_hold_read(cx, bytes)
+}
+
+/// Makes room in the budget for `bytes` that are read, and says whether there is enough. A large
+/// read needs no more free memory than one read buffer, and overdraws the budget with the rest.
+pub fn may_hold_read(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) -> bool {
     let now_ms = cx.reactor.steady_ms();
     let pool = cx.reactor.pool();
-    let budget = pool.budget_bytes();
-    let share = budget / READING_SHARE;
+    let share = pool.budget_bytes() / READING_SHARE;
     while pool.reading_bytes() + bytes > share
-        && (cx.downloads.evict(now_ms) || cx.disk.read_cache.evict(budget, None))
+        && (cx.downloads.evict(now_ms) || cx.disk.read_cache.evict(pool, None))
     {}
     let needed = bytes.min(READ_BYTES_MAX);
     let may_begin = pool.reading_bytes() + needed <= share

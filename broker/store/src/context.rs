@@ -17,6 +17,7 @@ use ringlog_partition::tier::read_cache::RemoteReadCache;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{JobQueue, Reactor};
 
+use crate::caches;
 use crate::disk::state::DiskState;
 use crate::message::{CompletedJob, StoreEvent, StoreJob, StoreMessage};
 use crate::table::OpenLogs;
@@ -111,22 +112,12 @@ impl<'a, M: StoreMessage> Context<'a, M> {
     #[inline]
     pub fn reclaim_memory(&mut self, bytes: usize) -> bool {
         while !self.reactor.pool().has_capacity(bytes) {
-            if !self.evict() {
+            if !caches::evict(self) {
                 self.disk.is_short_of_memory = true;
                 return self.reactor.pool().free_bytes() >= bytes;
             }
         }
         true
-    }
-
-    /// Evicts one chunk from the caches of written and of read records. Says whether they had one.
-    pub fn evict(&mut self) -> bool {
-        let budget = self.reactor.pool().budget_bytes();
-        let reads = &mut self.disk.read_cache;
-        reads.evict(budget, self.logs.oldest_serial())
-            || self.logs.evict_oldest()
-            || reads.evict(budget, None)
-            || self.downloads.evict(self.reactor.steady_ms())
     }
 
     /// The part of the pool that the unwritten records of one log directory may take, in bytes.

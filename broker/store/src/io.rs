@@ -242,7 +242,7 @@ impl<M: StoreMessage> StoreIo<'_, M> {
         workers.writer.tick(cx, is_cpu_throttled);
         workers.journals.tick(cx);
         caches::limit_indexes(cx);
-        cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment));
+        cx.disk.read_cache.free_segments(cx.reactor.pool(), |segment| cx.logs.is_retired(segment));
     }
 
     /// At the end of a turn: measures the free space early if this shard has used much of it.
@@ -284,7 +284,17 @@ impl<M: StoreMessage> StoreIo<'_, M> {
 
     /// Evicts one chunk from the caches. Says whether they had one.
     pub fn evict(&mut self) -> bool {
-        self.cx.evict()
+        caches::evict(&mut self.cx)
+    }
+
+    /// Lets the caches keep `bytes_max` in spare memory, and gives up at most about `step_bytes` of
+    /// what exceeds that. Says whether there is more to give up.
+    pub fn limit_spare_memory(&mut self, bytes_max: usize, step_bytes: usize) -> bool {
+        let pool = self.cx.reactor.pool();
+        let runs = &mut self.cx.disk.read_cache;
+        runs.spare_bytes_max = bytes_max;
+        runs.limit_spare(pool, pool.parked_bytes().saturating_sub(step_bytes));
+        pool.parked_bytes() > bytes_max
     }
 
     /// Whether producers have to wait for one of several disks. Otherwise a disk that hangs would

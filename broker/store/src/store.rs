@@ -7,6 +7,7 @@ use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_dirs::space::SpaceAccount;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
+use ringlog_metrics::spare_memory::SpareMemoryCounters;
 use ringlog_partition::slab::LogKey;
 use ringlog_storage::journal::JournalFences;
 
@@ -280,9 +281,9 @@ impl<M> LogStore<M> {
         self.logs.producers_count
     }
 
-    /// The bytes of all indexes.
+    /// The bytes of all indexes, including that of the records in spare memory.
     pub fn index_bytes(&self) -> usize {
-        self.logs.index_bytes
+        self.logs.index_bytes + self.disk.read_cache.spare_heap_bytes()
     }
 
     /// The bytes of chunks that cannot be evicted until they are written.
@@ -293,6 +294,16 @@ impl<M> LogStore<M> {
     /// The bytes of the cache of records that were read from the disk.
     pub fn read_cache_bytes(&self) -> usize {
         self.disk.read_cache.memory_bytes()
+    }
+
+    /// The most bytes that the caches may now keep in spare memory.
+    pub fn spare_bytes_max(&self) -> usize {
+        self.disk.read_cache.spare_bytes_max
+    }
+
+    /// What spare memory has served and lost.
+    pub fn spare_counters(&self) -> SpareMemoryCounters {
+        self.disk.read_cache.spare_counters
     }
 
     /// How the reads have fared since the last call.

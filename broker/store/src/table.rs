@@ -286,8 +286,9 @@ impl OpenLogs {
         self.by_age.first_key_value().map(|(serial, _)| *serial)
     }
 
-    /// Evicts the oldest written chunk of all logs; returns false if there is none.
-    pub fn evict_oldest(&mut self) -> bool {
+    /// Evicts the oldest written chunk of all logs; returns false if there is none. Before it
+    /// tries that with a log, it calls `before`.
+    pub fn evict_oldest(&mut self, mut before: impl FnMut(LogKey, &Log<LogMemory>)) -> bool {
         while let Some((key, log_key)) = self.by_age.pop_first() {
             let replica = self.replicas.get_mut(log_key).expect("a removed log leaves the queue");
             replica.eviction_key = None;
@@ -295,7 +296,10 @@ impl OpenLogs {
             if log.oldest_chunk().is_none_or(|oldest| oldest.serial() != key) {
                 // The chunk was dropped together with its segment.
                 self.queue_for_eviction(log_key);
-            } else if log.evict(1) > 0 {
+                continue;
+            }
+            before(log_key, log);
+            if log.evict(1) > 0 {
                 self.queue_for_eviction(log_key);
                 return true;
             }

@@ -11,7 +11,7 @@ use std::os::fd::AsRawFd;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use super::pool::SharedPoolState;
+use super::shared::SharedPoolState;
 use super::spliced::SPLICED_CHUNK_BYTES_MIN;
 use super::{BLOCK_BYTES, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, WriteRange};
 use crate::fs::File;
@@ -19,9 +19,9 @@ use crate::fs::File;
 /// A piece of a pool's region; it returns to the pool when dropped.
 #[derive(Debug)]
 pub(super) struct PoolAllocation {
-    shared: Arc<SharedPoolState>,
-    offset: usize,
-    bytes: usize,
+    pub(super) shared: Arc<SharedPoolState>,
+    pub(super) offset: usize,
+    pub(super) bytes: usize,
     serial: u64,
 }
 
@@ -156,6 +156,17 @@ pub struct Slice {
 }
 
 impl Slice {
+    /// The bytes in `range` of a piece, which were frozen when they had this [`Slice::place`].
+    pub(super) fn of(piece: Arc<PoolAllocation>, range: Range<usize>) -> Slice {
+        assert!(range.start <= range.end && range.end <= piece.bytes, "within the piece");
+        Slice { piece, start: range.start as u32, end: range.end as u32 }
+    }
+
+    /// The slice's piece, and its range in that piece.
+    pub(super) fn place(&self) -> (&Arc<PoolAllocation>, Range<usize>) {
+        (&self.piece, self.start as usize..self.end as usize)
+    }
+
     /// The size of the chunk that this slice keeps from being reused.
     pub fn chunk_bytes(&self) -> usize {
         self.piece.bytes
@@ -246,10 +257,27 @@ impl ReadBuf {
         self.len = bytes.len();
     }
 
-    /// Reads `bytes` from position `at` of a file into the start of the buffer, and returns how
-    /// many came: fewer only at the end of the file. Blocks the calling thread.
+    /// Reads `bytes` from position `at` of a file into `buffers`, one after the other. Fewer come
+    /// only at the end of the file. Blocks the calling thread.
+    pub fn read_all(buffers: &mut [ReadBuf], file: &File, at: u64, bytes: usize) -> io::Result<()> {
+        let mut done = 0;
+        for buffer in buffers {
+            let wanted = buffer.capacity().min(bytes - done);
+            done += buffer.read_from(file, at + done as u64, wanted)?;
+            if buffer.len < wanted {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`ReadBuf::read_all`], for one buffer. Returns how many bytes came.
     pub(crate) fn read_from(&mut self, file: &File, at: u64, bytes: usize) -> io::Result<usize> {
         assert!(bytes <= self.capacity(), "a read fits its buffer");
+        crate::seam::simulated!({
+            let mut read = vec![0; bytes];
+            file.read_at(at, &mut read).inspect(|count| self.fill_with(&read[..*count]))
+        });
         let mut filled = 0;
         // A direct read that ends inside a block has reached the end of the file.
         while filled < bytes && (filled.is_multiple_of(BLOCK_BYTES) || !file.is_direct()) {

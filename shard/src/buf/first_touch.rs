@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 use std::time::{Duration, Instant};
 
-use super::pool::SharedPoolState;
+use super::shared::SharedPoolState;
 use super::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use crate::stats::thread_cpu;
 

@@ -5,6 +5,7 @@
 //!   ├─ take ──────────▶ AppendChunk ─┬─ slice ──▶ Slice (Send, Clone)   bytes below len: frozen
 //!   │                                └─ write ──▶ WriteRange (kernel)   whole, zero-padded blocks
 //!   ├─ read_buf ──────▶ ReadBuf ─────── freeze ─▶ Slice
+//!   ├─ park ──────────▶ ParkedSlice ─── restore ─▶ Slice                unless Linux took the page
 //!   ├─ receive_chunk ─▶ ReceiveChunk ── into_chunk ─▶ AppendChunk       from a connection
 //!   ▲ a lock-free list ◀─────── the last reference, dropped on any thread
 //! ```
@@ -23,13 +24,16 @@ mod pool;
 mod receive_chunk;
 mod region;
 mod returns;
+mod shared;
 mod spliced;
 mod write_range;
 
 pub use chunk::{AppendChunk, ReadBuf, Slice};
-pub use pool::BufferPool;
+pub use pool::{BufferPool, ParkedSlice, PoolPage};
 pub use receive_chunk::ReceiveChunk;
-pub use region::{MemoryRegion, is_address_space_free, trim_heap};
+pub use region::{
+    LARGE_PAGE_BYTES, MemoryRegion, is_address_space_free, keep_freed_heap, trim_heap,
+};
 pub use write_range::WriteRange;
 
 /// The unit of direct I/O: addresses, lengths and file offsets are multiples of it.

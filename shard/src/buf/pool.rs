@@ -8,17 +8,22 @@
 //!   again, so fragmentation does not permanently reduce the budget.
 //! - A piece that returns to a [spliced](super::spliced) megabyte is *retired*. It is used again
 //!   only after both megabytes of its huge page have become unused, and the page was replaced.
+//! - A piece that has [`parked`] slices is not used again until they are given up.
+
+mod parked;
 
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use self::parked::{ParkedPieces, bit_of};
+pub use self::parked::{ParkedSlice, PoolPage};
 use super::chunk::PoolAllocation;
 use super::first_touch::Prefaulter;
 use super::region::{LARGE_PAGE_BYTES, MemoryRegion};
-use super::returns::FreeList;
-use super::spliced::{HeldPages, SpliceMarks};
+use super::shared::SharedPoolState;
+use super::spliced::HeldPages;
 use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, ReadBuf, ReceiveChunk};
 
 /// How many megabytes a pool keeps pre-faulted beyond those in use, at least.
@@ -33,30 +38,6 @@ const UNUSABLE_SHARE: usize = 8;
 
 const _: () = assert!(LARGE_PAGE_BYTES == 2 * CHUNK_BYTES_MAX);
 
-/// State that the pieces share with their pool. It lives until the pool and all pieces are dropped.
-#[derive(Debug)]
-pub(super) struct SharedPoolState {
-    pub(super) region: MemoryRegion,
-    pub(super) returns: FreeList,
-    pub(super) marks: SpliceMarks,
-    /// The megabytes that have no pages, and that neither the pool nor its pre-faulting thread has
-    /// claimed. The next one is last.
-    unclaimed: Mutex<Vec<u32>>,
-}
-
-impl SharedPoolState {
-    /// Claims a megabyte that has no pages, unless `limit` megabytes are claimed already.
-    pub(super) fn claim_below(&self, limit: usize) -> Option<u32> {
-        let mut unclaimed = self.unclaimed();
-        let claimed = self.region.bytes() / CHUNK_BYTES_MAX - unclaimed.len();
-        unclaimed.pop_if(|_| claimed < limit)
-    }
-
-    fn unclaimed(&self) -> MutexGuard<'_, Vec<u32>> {
-        self.unclaimed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// One megabyte of the region.
 #[derive(Clone, Copy, Debug, Default)]
 struct Superblock {
@@ -68,6 +49,12 @@ struct Superblock {
     retired_bytes: usize,
     /// A bit for each piece that was taken for reading.
     reading: u64,
+    /// A bit for each piece that has parked slices.
+    parked: u64,
+    /// A bit for each piece that has only parked slices.
+    dormant: u64,
+    /// Whether Linux may take its huge page.
+    is_discardable: bool,
     /// Index into `CHUNK_SIZES` of the size it serves now.
     class: Option<u8>,
     /// For each size, whether this megabyte is in that size's `partial` list. The entry there may
@@ -98,6 +85,7 @@ pub struct BufferPool {
     /// The first megabytes of the unused huge pages that have to be replaced, the oldest first.
     replaceable: VecDeque<u32>,
     held: HeldPages,
+    parked: ParkedPieces,
     retired_bytes: usize,
     /// The most bytes that may be spliced or held.
     spliced_bytes_max: usize,
@@ -147,11 +135,8 @@ impl BufferPool {
                 io::Error::other(format!("pool {name}: {capacity} bytes is too much"))
             })?;
         let region = MemoryRegion::of_large_pages(count * CHUNK_BYTES_MAX)?;
-        let unclaimed = Mutex::new((0..count as u32).rev().collect());
-        let marks = SpliceMarks::new(region.bytes());
-        let shared = SharedPoolState { region, returns: FreeList::new(units), marks, unclaimed };
         Ok(BufferPool {
-            shared: Arc::new(shared),
+            shared: Arc::new(SharedPoolState::new(region, units)),
             supers: vec![Superblock::default(); count],
             capacity: count,
             budget: count,
@@ -159,6 +144,7 @@ impl BufferPool {
             empty: VecDeque::new(),
             replaceable: VecDeque::new(),
             held: HeldPages::default(),
+            parked: ParkedPieces::default(),
             retired_bytes: 0,
             spliced_bytes_max: 0,
             untouched: count,
@@ -249,10 +235,11 @@ impl BufferPool {
         }
     }
 
-    /// The bytes that the pool has taken from the system, whether they are in use or not.
+    /// The bytes that the pool has taken from the system, whether they are in use or not. Those
+    /// that the system may take back do not count.
     pub fn resident_bytes(&mut self) -> usize {
         self.collect_touched();
-        (self.supers.len() - self.untouched) * CHUNK_BYTES_MAX
+        (self.supers.len() - self.untouched) * CHUNK_BYTES_MAX - self.discardable_bytes()
     }
 
     /// Returns up to `bytes_max` of unused huge pages to the system.
@@ -277,9 +264,9 @@ impl BufferPool {
         }
     }
 
-    fn unclaim(&mut self, megabytes: &[u32]) {
-        self.untouched += megabytes.len();
-        self.shared.unclaimed().extend(megabytes);
+    fn unclaim(&mut self, page: &[u32]) {
+        self.untouched += page.len();
+        self.shared.unclaim(page);
     }
 
     /// Whether the pool can hand out `bytes` in chunks of any size without touching memory for the
@@ -314,7 +301,8 @@ impl BufferPool {
 
     /// The unused bytes of the budget. Some of them may be available in only one chunk size.
     pub fn free_bytes(&mut self) -> usize {
-        self.budget_bytes().saturating_sub(self.used_bytes() + self.retired_bytes)
+        let taken = self.used_bytes() + self.retired_bytes + self.stranded_bytes();
+        self.budget_bytes().saturating_sub(taken)
     }
 
     /// Takes an empty chunk of exactly `bytes`, one of [`CHUNK_SIZES`]. `None`: the capacity is
@@ -345,14 +333,19 @@ impl BufferPool {
         let slot = self.supers[at as usize].free.trailing_zeros();
         assert!(slot < pieces(class), "a listed megabyte has a free piece");
         self.supers[at as usize].free &= !(1 << slot);
-        self.used_bytes += CHUNK_SIZES[class];
-        if reading {
-            self.supers[at as usize].reading |= 1 << slot;
-            self.reading_bytes += CHUNK_SIZES[class];
-        }
         let offset = at as usize * CHUNK_BYTES_MAX + slot as usize * CHUNK_SIZES[class];
+        Some(self.hand_out(offset, CHUNK_SIZES[class], reading))
+    }
+
+    /// Counts the piece at `offset` as in use.
+    fn hand_out(&mut self, offset: usize, bytes: usize, reading: bool) -> PoolAllocation {
+        self.used_bytes += bytes;
+        if reading {
+            self.supers[offset / CHUNK_BYTES_MAX].reading |= bit_of(offset, bytes);
+            self.reading_bytes += bytes;
+        }
         self.taken += 1;
-        Some(PoolAllocation::new(self.shared.clone(), offset, CHUNK_SIZES[class], self.taken))
+        PoolAllocation::new(self.shared.clone(), offset, bytes, self.taken)
     }
 
     /// A megabyte that serves `class` and has a piece free.
@@ -411,9 +404,10 @@ impl BufferPool {
         Some(page)
     }
 
-    /// How many megabytes have a piece in use, or are retired and wait for their neighbour.
+    /// How many megabytes count against the budget: those that have a piece in use, and those that
+    /// are retired or dormant and wait for their neighbour.
     fn in_use(&self) -> usize {
-        self.supers.len() - self.untouched - self.unused()
+        self.supers.len() - self.untouched - self.unused() - self.parked.discardable_megabytes
     }
 
     /// How many megabytes have pages, and can be taken.
@@ -424,6 +418,7 @@ impl BufferPool {
     fn aim_prefaulter(&mut self) {
         let soon = self.in_use() + READY.max(self.in_use() / READY_SHARE);
         let target = if self.touches_all { self.budget } else { soon.min(self.budget) };
+        let target = target + self.parked.discardable_megabytes;
         if let Some(prefaulter) = &mut self.prefaulter {
             prefaulter.touch_up_to(target, self.supers.len() - self.untouched);
         }
@@ -501,20 +496,31 @@ impl BufferPool {
 
     fn put_back(&mut self, unit: u32) {
         let offset = unit as usize * CHUNK_BYTES_MIN;
+        let entry = &mut self.supers[offset / CHUNK_BYTES_MAX];
+        let bytes = CHUNK_SIZES[usize::from(entry.class.expect("a returned piece was taken"))];
+        let bit = bit_of(offset, bytes);
+        assert!((entry.free | entry.retired | entry.dormant) & bit == 0, "a piece returns once");
+        self.used_bytes -= bytes;
+        if entry.reading & bit != 0 {
+            entry.reading &= !bit;
+            self.reading_bytes -= bytes;
+        }
+        if entry.parked & bit == 0 {
+            self.free_piece(offset);
+        } else {
+            self.begin_dormancy(offset, bytes);
+        }
+    }
+
+    /// Files the piece at `offset`, whose bytes nobody wants any more.
+    fn free_piece(&mut self, offset: usize) {
         let at = (offset / CHUNK_BYTES_MAX) as u32;
         let entry = &mut self.supers[at as usize];
-        let class = usize::from(entry.class.expect("a returned piece was taken"));
-        let slot = (offset % CHUNK_BYTES_MAX) / CHUNK_SIZES[class];
-        assert!((entry.free | entry.retired) & 1 << slot == 0, "a piece returns once");
+        let class = usize::from(entry.class.expect("the piece was taken"));
         if self.shared.marks.is_spliced(at as usize) {
-            entry.retired |= 1 << slot;
+            entry.retired |= bit_of(offset, CHUNK_SIZES[class]);
         } else {
-            entry.free |= 1 << slot;
-        }
-        self.used_bytes -= CHUNK_SIZES[class];
-        if entry.reading & 1 << slot != 0 {
-            entry.reading &= !(1 << slot);
-            self.reading_bytes -= CHUNK_SIZES[class];
+            entry.free |= bit_of(offset, CHUNK_SIZES[class]);
         }
         if entry.free | entry.retired == all_free(class) {
             entry.class = None;

@@ -5,11 +5,12 @@
 
 use std::io;
 use std::ptr::NonNull;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
 use super::BLOCK_BYTES;
 
 /// The size of a huge page. The kernel frees only whole ones, and fills partial ones up again.
-pub(super) const LARGE_PAGE_BYTES: usize = 2 << 20;
+pub const LARGE_PAGE_BYTES: usize = 2 << 20;
 
 /// Makes the allocator return its free pages to the system. This can take milliseconds.
 pub fn trim_heap() {
@@ -18,6 +19,22 @@ pub fn trim_heap() {
     #[cfg(all(target_env = "gnu", not(miri)))]
     unsafe {
         libc::malloc_trim(0);
+    }
+}
+
+/// Lets each of the allocator's arenas keep up to `bytes` of freed memory.
+///
+/// By default, glibc keeps only twice the largest block that it has seen. The buffers of large
+/// requests would then get new pages again and again, which takes a quarter of a full shard's time.
+pub fn keep_freed_heap(bytes: usize) {
+    /// glibc refuses a higher threshold for blocks that get their own mapping.
+    const BLOCK_BYTES_MAX: usize = 32 << 20;
+    let _block_bytes = (bytes / 2).min(BLOCK_BYTES_MAX) as libc::c_int;
+    // SAFETY: the calls take the allocator's own lock, and only change when it returns memory.
+    #[cfg(all(target_env = "gnu", not(miri)))]
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, _block_bytes);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 2 * _block_bytes);
     }
 }
 
@@ -106,6 +123,44 @@ impl MemoryRegion {
         #[cfg(not(miri))]
         unsafe {
             libc::madvise(self.at(offset).as_ptr().cast(), LARGE_PAGE_BYTES, libc::MADV_DONTNEED);
+        }
+    }
+
+    /// Lets Linux replace any part of the huge page at `offset` with zeros, whenever it needs the
+    /// memory. Returns whether Linux has agreed.
+    ///
+    /// # Safety
+    /// Nothing in this process may refer to those bytes until [`MemoryRegion::forbid_discard`], and
+    /// no ring either.
+    pub(super) unsafe fn allow_discard(&self, offset: usize) -> bool {
+        assert!(offset + LARGE_PAGE_BYTES <= self.bytes, "within the region");
+        // A seed must not depend on the free memory of the machine that runs it.
+        crate::seam::simulated!(true);
+        let start = self.at(offset).as_ptr().cast();
+        // SAFETY: the range stays mapped, and the caller vouches that nothing refers to it.
+        cfg!(miri) || unsafe { libc::madvise(start, LARGE_PAGE_BYTES, libc::MADV_FREE) } == 0
+    }
+
+    /// Keeps what Linux has left of the huge page at `offset`.
+    ///
+    /// Only a write withdraws the permission, and Linux may have split the page. So this writes to
+    /// each block, but changes no byte: a socket may still read from the page.
+    ///
+    /// # Safety
+    /// Nothing in this process may refer to those bytes, and no ring either.
+    pub(super) unsafe fn forbid_discard(&self, offset: usize) {
+        assert!(offset + LARGE_PAGE_BYTES <= self.bytes, "within the region");
+        /// An atomic write waits for its cache miss alone, so the loop loads this far ahead.
+        const AHEAD_BYTES: usize = 8 * BLOCK_BYTES;
+        for block in (offset..offset + LARGE_PAGE_BYTES).step_by(BLOCK_BYTES) {
+            let address = self.at(block).as_ptr();
+            super::prefetch_bytes(address.wrapping_add(AHEAD_BYTES), 0);
+            // SAFETY: the byte is within the region, and the caller vouches that nothing else uses
+            // it.
+            let byte = unsafe { AtomicU8::from_ptr(address) };
+            // With a load and a store, the page could go between them. And the compiler would turn
+            // the addition of a zero that it can see into a load.
+            byte.fetch_add(std::hint::black_box(0), Relaxed);
         }
     }
 

@@ -9,7 +9,6 @@ use std::sync::Mutex;
 use rustix::fs::{Advice, CWD, FlockOperation, RenameFlags};
 
 use super::{File, FileOpenMode};
-use crate::buf::ReadBuf;
 use crate::probe;
 use crate::seam::simulated;
 
@@ -241,22 +240,6 @@ impl DataDir {
     /// Reads part of a file. Returns fewer bytes than requested only at the end of the file.
     pub fn read_at(&self, path: impl AsRef<Path>, at: u64, bytes: &mut [u8]) -> io::Result<usize> {
         File::open_buffered(&self.path(path), FileOpenMode::Read)?.read_at(at, bytes)
-    }
-
-    /// Like [`DataDir::read_at`], but reads `bytes` into a buffer of the pool.
-    pub fn read_into(
-        &self,
-        path: impl AsRef<Path>,
-        at: u64,
-        bytes: usize,
-        buffer: &mut ReadBuf,
-    ) -> io::Result<()> {
-        let file = File::open_buffered(&self.path(path), FileOpenMode::Read)?;
-        simulated!({
-            let mut read = vec![0; bytes];
-            file.read_at(at, &mut read).map(|count| buffer.fill_with(&read[..count]))
-        });
-        buffer.read_from(&file, at, bytes).map(drop)
     }
 
     /// Drops a file's clean pages from the page cache, so that later reads come from the disk.

@@ -1,9 +1,25 @@
 //! The log's memory use, and the eviction of written chunks and of indexes.
 
+use std::ops::Range;
+
 use super::Log;
 use crate::index::SegmentIndexes;
-use crate::ops::{Chunk, ChunkAllocator};
+use crate::ops::{Chunk, ChunkAllocator, FileId};
 use crate::segment::{AbortedTxnIndex, LazyIndexes, Segment};
+use crate::tail::BatchPosition;
+
+/// Whole batches of one segment that are written, and still in memory.
+#[derive(Debug)]
+pub struct WrittenBatches<S> {
+    /// The segment.
+    pub file: FileId,
+    /// From the first batch's offset to that of the batch which follows, or to the segment's end.
+    pub offsets: Range<i64>,
+    /// The position behind the last batch.
+    pub end_position: u64,
+    /// The batches' bytes, in order.
+    pub slices: Vec<S>,
+}
 
 impl<M: ChunkAllocator> Log<M> {
     /// Cached bytes that [`Log::evict`] could free now.
@@ -42,6 +58,22 @@ impl<M: ChunkAllocator> Log<M> {
     /// The first chunk in memory, whether it is written or not.
     pub fn oldest_chunk(&self) -> Option<&M::Chunk> {
         self.segments.iter().find_map(|segment| segment.tail.oldest())
+    }
+
+    /// The batches that can no longer be read from memory once [`Log::evict`] has dropped its next
+    /// chunk. Returns `None` if no batch begins in that chunk, or if it is not written yet.
+    pub fn next_evicted(&self) -> Option<WrittenBatches<<M::Chunk as Chunk>::Slice>> {
+        let index = self.segments.iter().position(|segment| segment.tail.oldest().is_some())?;
+        let segment = &self.segments[index];
+        let (first, later) = segment.tail.oldest_batches(segment.clean_position())?;
+        let end = BatchPosition { offset: self.segment_end(index), position: segment.size };
+        let end = later.unwrap_or(end);
+        Some(WrittenBatches {
+            file: segment.file,
+            offsets: first.offset..end.offset,
+            end_position: end.position,
+            slices: segment.tail.slices(first.position..end.position),
+        })
     }
 
     /// Bytes that still fit the last chunk. [`Log::append_in_place`] leaves them unused for good.

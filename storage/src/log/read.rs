@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use ringlog_wire::batch::BatchHeader;
 
 use super::Log;
-use super::walk::{BatchParseResult, TailWalk, damage, look};
+use super::walk::{BatchParseResult, TailWalk, damage, damage_in_slices, look};
 use crate::index::SegmentIndexes;
 use crate::ops::{BLOCK_BYTES, Chunk, ChunkAllocator, FileId};
 use crate::segment::{LazyIndexes, Segment, decode_indexes, file_name};
@@ -340,6 +340,36 @@ impl<M: ChunkAllocator> Log<M> {
             next_offset = header.next_offset();
         }
         Ok(ReadBatches { range: at..end, next_offset })
+    }
+
+    /// Like [`Log::finish_read`], for a `plan` from [`ReadError::NeedMore`] that begins with the
+    /// wanted batch. That batch is too large for one buffer, so `raw` has several. The result is
+    /// that one batch.
+    pub fn finish_large_read(
+        &self,
+        plan: &DiskReadPlan,
+        from: i64,
+        raw: &[impl AsRef<[u8]>],
+    ) -> Result<ReadBatches, ReadError> {
+        let Some(index) = self.segment_index(plan.file) else { return Err(ReadError::Stale) };
+        let base_offset = self.segments[index].base_offset;
+        let position = plan.position();
+        let corrupt = ReadError::Corrupt { base_offset, position };
+        let header = match look(raw[0].as_ref(), plan.skip) {
+            BatchParseResult::Batch(header) | BatchParseResult::Part(header) => header,
+            BatchParseResult::Short(_) | BatchParseResult::Corrupt => return Err(corrupt),
+        };
+        let end = position + header.size() as u64;
+        let read: usize = raw.iter().map(|buffer| buffer.as_ref().len()).sum();
+        if end > plan.end_position.min(plan.at + read as u64) || header.last_offset() < from {
+            return Err(corrupt);
+        }
+        let offsets = plan.lowest_offset..plan.end_offset;
+        if let Some(what) = damage_in_slices(raw, plan.skip, &header, offsets) {
+            return Err(ReadError::BadBatch { base_offset, position, end, what });
+        }
+        let range = plan.skip..plan.skip + header.size();
+        Ok(ReadBatches { range, next_offset: header.next_offset() })
     }
 
     /// Loads the index files that an [`IndexLoadPlan`] asked for. Pass a missing file as empty

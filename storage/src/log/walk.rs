@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
+use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES, has_valid_crc, parts_in};
 
 use crate::ops::Chunk;
 use crate::tail::TailCache;
@@ -77,13 +77,38 @@ pub(super) fn look(bytes: &[u8], at: usize) -> BatchParseResult {
 /// `None` if the batch is intact or `bytes` holds only part of it.
 pub(super) fn damage(bytes: &[u8], at: usize, offsets: Range<i64>) -> Option<&'static str> {
     let (batch, _) = Batch::parse(bytes.get(at..)?).ok()?;
-    if batch.verify_crc().is_err() {
+    let next = || look(bytes, at + batch.header().size());
+    judge(batch.header(), batch.verify_crc().is_ok(), next, offsets)
+}
+
+/// Like [`damage`], for a batch with this `header` that `slices` hold in whole.
+pub(super) fn damage_in_slices(
+    slices: &[impl AsRef<[u8]>],
+    at: usize,
+    header: &BatchHeader,
+    offsets: Range<i64>,
+) -> Option<&'static str> {
+    let next = || {
+        let start = at + header.size();
+        let parts = parts_in(slices, start..start + HEADER_BYTES);
+        look(&Vec::from_iter(parts.flat_map(|(slice, part)| &slice.as_ref()[part]).copied()), 0)
+    };
+    judge(header, has_valid_crc(slices, at, header), next, offsets)
+}
+
+/// Describes the damage in a batch. `next` looks at what follows it.
+fn judge(
+    header: &BatchHeader,
+    is_crc_valid: bool,
+    next: impl FnOnce() -> BatchParseResult,
+    offsets: Range<i64>,
+) -> Option<&'static str> {
+    if !is_crc_valid {
         return Some("the batch's CRC does not match");
     }
     // The CRC does not cover the base offset. Compaction leaves gaps, so a batch behind a gap is
     // out of place only if it also overlaps the next one.
-    let header = batch.header();
-    let overlaps_next = || match look(bytes, at + header.size()) {
+    let overlaps_next = || match next() {
         BatchParseResult::Batch(next) | BatchParseResult::Part(next) => {
             (offsets.start..=header.last_offset()).contains(&next.base_offset)
         }

@@ -2,9 +2,11 @@
 
 use std::ops::Range;
 
+use crc_fast::{CrcAlgorithm, Digest};
+
 use super::{
-    ATTRIBUTES_AT, BASE_OFFSET_AT, CONTROL, HEADER_BYTES, LAST_OFFSET_DELTA_AT, LENGTH_AT,
-    OVERHEAD_BYTES, PRODUCER_ID_AT, RECORDS_COUNT_AT, TRANSACTIONAL,
+    ATTRIBUTES_AT, BASE_OFFSET_AT, BatchHeader, CONTROL, HEADER_BYTES, LAST_OFFSET_DELTA_AT,
+    LENGTH_AT, OVERHEAD_BYTES, PRODUCER_ID_AT, RECORDS_COUNT_AT, TRANSACTIONAL,
 };
 
 /// The first bytes of a batch, which say where it ends in bytes and in offsets.
@@ -70,6 +72,31 @@ pub fn outlines<'a>(slices: impl Iterator<Item = &'a [u8]>) -> impl Iterator<Ite
             transaction: (attributes & TRANSACTIONAL != 0).then_some(producer_id),
         })
     })
+}
+
+/// The slices that have bytes in `range`, each with its part of that range. The range is counted
+/// from the start of the first slice.
+pub fn parts_in<S: AsRef<[u8]>>(
+    slices: &[S],
+    range: Range<usize>,
+) -> impl Iterator<Item = (&S, Range<usize>)> {
+    let mut next = 0;
+    slices.iter().filter_map(move |slice| {
+        let at = next;
+        next += slice.as_ref().len();
+        let start = range.start.max(at);
+        let end = range.end.min(next);
+        (start < end).then(|| (slice, start - at..end - at))
+    })
+}
+
+/// Whether the CRC matches of the batch with this `header`, which begins `at` bytes into `slices`.
+pub fn has_valid_crc(slices: &[impl AsRef<[u8]>], at: usize, header: &BatchHeader) -> bool {
+    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+    for (slice, part) in parts_in(slices, at + ATTRIBUTES_AT..at + header.size()) {
+        digest.update(&slice.as_ref()[part]);
+    }
+    digest.finalize() == u64::from(header.crc)
 }
 
 fn field<const N: usize>(head: &[u8], at: usize) -> [u8; N] {

@@ -91,7 +91,7 @@ impl NodeShard {
         let state = ShardState {
             clients: ClientConnections::default(),
             components: Components { coordinators, lifecycle, ..Components::default() },
-            pool_size: PoolSize::new(&account),
+            pool_size: PoolSize::new(&shared.config, &account),
             diagnosis: HealthDiagnosis::default(),
             shutdown: Shutdown::default(),
             wait_log: waits::WaitLog::default(),

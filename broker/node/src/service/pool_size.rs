@@ -1,5 +1,6 @@
 //! Gives the pool the memory that the shard's [account](ringlog_budgets::account) leaves, and adds
-//! or takes away its [loan](crate::memory::loans).
+//! or takes away its [loan](crate::memory::loans). The caches also get their part of the host's
+//! [spare memory](crate::memory::spare).
 //!
 //! The pool shrinks at once, by evicting cached records and returning their pages to the system. It
 //! grows only after [`GROWTH_PAUSE`], because faulting pages in again is expensive.
@@ -7,6 +8,7 @@
 use std::time::{Duration, Instant};
 
 use ringlog_budgets::account::{MemoryAccount, MemoryCategory, MemoryCharge};
+use ringlog_config::Config;
 use ringlog_metrics::DiskOpCategory;
 use ringlog_shard::buf::trim_heap;
 use ringlog_storage::producer::PRODUCER_BYTES;
@@ -14,6 +16,7 @@ use ringlog_store::SMALL_POOL_BYTES;
 
 use crate::context::{Context, TICK};
 use crate::memory::loans::PoolReport;
+use crate::memory::spare::spare_bytes_max;
 use crate::message::JobCompletion;
 
 /// How long memory must have been unused before the pool takes it back.
@@ -24,6 +27,9 @@ const STEP_BYTES: usize = 8 << 20;
 const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// How many bytes the pool may keep beyond its budget. It can return only whole huge pages.
 const SLACK_BYTES: usize = 4 << 20;
+/// It may also keep 1/64 of its spare memory. Spare pages count against the budget while they are
+/// being sent, and returning others each time would cost page faults.
+const SPARE_SLACK_SHARE: usize = 64;
 
 /// About the bytes of an idle replica with its metadata, as measured by the resident memory.
 const PARTITION_BYTES: usize = 7 << 10;
@@ -53,6 +59,9 @@ pub struct PoolSize {
     borrowed: usize,
     /// The shard's intake when the loan was last settled, and that time.
     settled: Option<(u64, Instant)>,
+    /// The most spare bytes of the node: by its configuration, and now.
+    spare_max: u64,
+    spare: u64,
     /// The budget that the pool was last given.
     budget: usize,
     /// The least that the account has left since the pool could last grow.
@@ -64,7 +73,8 @@ pub struct PoolSize {
 
 impl PoolSize {
     /// The state for a shard with this account.
-    pub fn new(account: &MemoryAccount) -> PoolSize {
+    pub fn new(config: &Config, account: &MemoryAccount) -> PoolSize {
+        let spare_max = spare_bytes_max(config);
         PoolSize {
             requests: account.charge(MemoryCategory::Requests, 0),
             responses: account.charge(MemoryCategory::Responses, 0),
@@ -76,6 +86,8 @@ impl PoolSize {
             loan: 0,
             borrowed: 0,
             settled: None,
+            spare_max,
+            spare: spare_max,
             budget: account.total(),
             least_left: usize::MAX,
             grows_at: None,
@@ -103,8 +115,11 @@ impl PoolSize {
         // beside the smallest budget, and must not depend on a loan.
         let budget_min = cx.account.total() / 4;
         let left = cx.account.left_for_records();
-        cx.reactor.pool().set_spliced_bytes_max(left.saturating_sub(budget_min));
-        let left = left.saturating_sub(cx.reactor.pool().held_bytes());
+        let own_spare = cx.shared.config.spare_bytes_for(left, self.spare);
+        cx.reactor.pool().set_spliced_bytes_max(left.saturating_sub(budget_min) + own_spare);
+        // They take spare memory first.
+        let held = cx.reactor.pool().held_bytes();
+        let left = left.saturating_sub(held.saturating_sub(own_spare));
         self.least_left = self.least_left.min(left);
         self.own = self.own.min(left);
         if self.grows_at.is_none_or(|at| at <= now) {
@@ -123,7 +138,9 @@ impl PoolSize {
             cx.reactor.pool().set_budget(budget);
         }
         if self.shrinks_at.is_none_or(|at| at <= now) {
-            self.shrinks_at = shrink(cx).then(|| now + STEP_PAUSE);
+            let spare = cx.shared.config.spare_bytes_for(budget, self.spare).saturating_sub(held);
+            let has_excess = cx.store().limit_spare_memory(spare, STEP_BYTES);
+            self.shrinks_at = (shrink(cx) || has_excess).then(|| now + STEP_PAUSE);
         }
     }
 
@@ -137,6 +154,8 @@ impl PoolSize {
         let intake = (all - before) as usize;
         if intake >= cx.account.total() / 16 || at + TICK / 2 <= now {
             self.settled = Some((all, now));
+            let of_host = cx.shared.status.lock().spare_memory_bytes;
+            self.spare = self.spare_max.min(of_host.unwrap_or(u64::MAX));
             cx.reactor.pool().check_held_pages();
             let resident = cx.reactor.pool().resident_bytes();
             let report = PoolReport { own: self.own, resident, intake };
@@ -164,7 +183,7 @@ pub fn claim_granted_memory(cx: &mut Context<'_>) {
 fn shrink(cx: &mut Context<'_>) -> bool {
     let resident = cx.reactor.pool().resident_bytes();
     let excess = resident.saturating_sub(cx.reactor.pool().budget_bytes());
-    if excess <= SLACK_BYTES {
+    if excess <= SLACK_BYTES + cx.logs.spare_bytes_max() / SPARE_SLACK_SHARE {
         return false;
     }
     let step = excess.min(STEP_BYTES);

@@ -230,6 +230,7 @@ fn metrics(
         partitions_online: 0,
         partitions_offline: 0,
         tier_reads: counters.tier_reads,
+        spare_memory: cx.logs.spare_counters(),
         shares: components.shares.partitions.metrics(cx),
         topics: Vec::new(),
         gone: counters.gone,
@@ -295,6 +296,7 @@ fn memory(cx: &mut Context<'_>, cached: u64) -> Vec<MemoryUse> {
     let used = cx.reactor.pool().used_bytes() as u64;
     let budget = cx.reactor.pool().budget_bytes() as u64;
     let reading = cx.reactor.pool().reading_bytes() as u64;
+    let spare = cx.reactor.pool().parked_bytes() as u64;
     let reading_budget = budget / READING_SHARE as u64;
     let (downloads, downloads_budget) = cx.downloads.memory();
     let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_size).max();
@@ -308,6 +310,7 @@ fn memory(cx: &mut Context<'_>, cached: u64) -> Vec<MemoryUse> {
         share("read_cache", cx.logs.read_cache_bytes() as u64, reading_budget),
         share("bucket_cache", downloads as u64, downloads_budget as u64),
         share("reads", reading, reading_budget),
+        share("spare_cache", spare, cx.logs.spare_bytes_max() as u64),
     ];
     charged.into_iter().chain(records).collect()
 }

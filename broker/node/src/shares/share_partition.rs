@@ -21,7 +21,7 @@ use ringlog_shard::buf::Slice;
 use ringlog_shard::panics::{CaughtPanic, contain};
 use ringlog_store::READ_BYTES_MAX;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::batch::{BatchOutline, end_offset, outlines};
+use ringlog_wire::batch::{BatchOutline, end_offset, outlines, parts_in};
 
 use super::memory::ShareMemoryCharge;
 use crate::context::Context;
@@ -519,15 +519,8 @@ fn take_batches(slices: &[Slice], from: i64, portion: &mut PartitionAcquisition)
         }
     }
     for range in &taken {
-        let mut at = 0;
-        for slice in slices {
-            let start = range.start.max(at);
-            let end = range.end.min(at + slice.len());
-            if start < end {
-                portion.slices.push(slice.slice(start - at..end - at));
-            }
-            at += slice.len();
-        }
+        let parts = parts_in(slices, range.clone());
+        portion.slices.extend(parts.map(|(slice, part)| slice.slice(part)));
     }
     taken.iter().map(Range::len).sum()
 }

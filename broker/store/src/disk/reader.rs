@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 use ringlog_budgets::account::MemoryCategory;
+use ringlog_config::IoMode;
 use ringlog_dirs::scheduler::IoClass;
 use ringlog_metrics::DiskOpCategory;
 use ringlog_partition::replica::read_error;
@@ -31,6 +32,7 @@ use crate::files::read::{
 use crate::files::read_cache::{SegmentKey, SegmentOffset};
 use crate::files::segment_file::open_segment;
 use crate::message::{StoreEvent, StoreJob, StoreMessage};
+use crate::pool::piece_sizes;
 
 /// The read path of one shard.
 #[derive(Debug, Default)]
@@ -65,13 +67,15 @@ impl DiskReader {
             replica.portable.read_at = cx.disk.read_at;
         }
         match &read.plan {
-            ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX => {
+            ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX && read.start().is_none() => {
                 let plan = plan.clone();
-                self.read_large(cx, read, plan);
+                self.read_onto_heap(cx, read, plan);
             }
-            ReadPlan::Disk(plan) if is_in_backlog(cx, read.log_key, plan) => {
+            ReadPlan::Disk(plan)
+                if plan.bytes > READ_BYTES_MAX || is_in_backlog(cx, read.log_key, plan) =>
+            {
                 let plan = plan.clone();
-                self.read_backlog(cx, read, plan);
+                self.read_on_helper(cx, read, plan);
             }
             ReadPlan::Disk(_) => {
                 let is_free = class_of(&read) == IoClass::Read
@@ -179,28 +183,41 @@ impl DiskReader {
         read_blocking(cx, read, JobQueue::FileRead, job);
     }
 
-    /// Reads from the page cache, on a helper thread that never waits for the volume.
-    fn read_backlog(
+    /// Reads a backlog from the page cache, or a batch that is larger than a read buffer.
+    fn read_on_helper(
         &mut self,
         cx: &mut Context<'_, impl StoreMessage>,
         read: ColdRead,
         plan: DiskReadPlan,
     ) {
-        let Some(mut buffer) = self.read_buffer(cx, plan.bytes) else {
-            return end_read(cx, read.purpose, Ok(Vec::new()));
+        let Some(replica) = cx.logs.get(read.log_key) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
-        let replica = cx.logs.get(read.log_key).expect("the log has a backlog");
         let path = replica.partition.log.dir().join(&plan.path);
+        if !caches::may_read(cx, plan.bytes) {
+            return end_read(cx, read.purpose, Ok(Vec::new()));
+        }
+        let buffers = piece_sizes(plan.bytes).map(|bytes| cx.reactor.pool().read_buf(bytes));
+        let mut buffers = match buffers.collect::<Option<Vec<_>>>() {
+            Some(buffers) => buffers,
+            // The batch's length may be damaged, and only its CRC can tell.
+            None if plan.bytes > READ_BYTES_MAX => return self.read_onto_heap(cx, read, plan),
+            None => return end_read(cx, read.purpose, Ok(Vec::new())),
+        };
+        let (queue, io) = helpers_for(cx, read.log_key, &plan);
         let data = cx.log_dir(read.log_key).data.clone();
         let job = move || {
-            let result = data.read_into(&path, plan.at, plan.bytes, &mut buffer);
-            BlockingRead::Backlog(result.map(|()| buffer))
+            let file = open_segment(&data, &path, io, FileOpenMode::Read);
+            let result =
+                file.and_then(|file| ReadBuf::read_all(&mut buffers, &file, plan.at, plan.bytes));
+            BlockingRead::Records(result.map(|()| buffers))
         };
-        read_blocking(cx, read, JobQueue::CachedRead, job);
+        read_blocking(cx, read, queue, job);
     }
 
-    /// Reads a batch that is larger than a read buffer, through the page cache on a helper thread.
-    fn read_large(
+    /// Reads a large batch in one piece: for a search, which decodes its records, or because the
+    /// pool cannot hold it.
+    fn read_onto_heap(
         &mut self,
         cx: &mut Context<'_, impl StoreMessage>,
         read: ColdRead,
@@ -217,17 +234,35 @@ impl DiskReader {
         let path = replica.partition.log.dir().join(&plan.path);
         let data = cx.log_dir(read.log_key).data.clone();
         let charge = cx.account.charge(MemoryCategory::LargeReads, plan.bytes);
-        let is_cached = is_in_backlog(cx, read.log_key, &plan);
-        let queue = if is_cached { JobQueue::CachedRead } else { JobQueue::FileRead };
+        let (queue, _) = helpers_for(cx, read.log_key, &plan);
         let job = move || {
             let mut bytes = vec![0; plan.bytes];
             let result = data.read_at(&path, plan.at, &mut bytes).map(|count| {
                 bytes.truncate(count);
                 bytes
             });
-            BlockingRead::Large { plan, bytes: result, _charge: charge }
+            BlockingRead::OnHeap { plan, bytes: result, _charge: charge }
         };
         read_blocking(cx, read, queue, job);
+    }
+
+    /// Handles the bytes of [`DiskReader::read_onto_heap`].
+    fn on_heap_read(
+        &mut self,
+        cx: &mut Context<'_, impl StoreMessage>,
+        read: ColdRead,
+        plan: &DiskReadPlan,
+        raw: &[u8],
+    ) {
+        let Some(start) = read.start() else {
+            return self.on_search_bytes_read(cx, read, plan, raw);
+        };
+        let log = &cx.logs.get(read.log_key).expect("the caller has looked it up").partition.log;
+        match log.finish_large_read(plan, start.offset, &[raw]) {
+            // The batch is intact, so its reader waits for memory.
+            Ok(_) => end_read(cx, read.purpose, Ok(Vec::new())),
+            Err(error) => self.nothing_found(cx, read, error),
+        }
     }
 
     /// A step on the helper thread has ended.
@@ -271,14 +306,14 @@ impl DiskReader {
                 caches::evict_indexes(cx, Some(read.log_key));
                 self.read_again(cx, read);
             }
-            BlockingRead::Large { plan, bytes: Ok(bytes), .. } => {
-                self.on_large_read(cx, read, &plan, &bytes)
+            BlockingRead::OnHeap { plan, bytes: Ok(bytes), .. } => {
+                self.on_heap_read(cx, read, &plan, &bytes)
             }
-            BlockingRead::Backlog(Ok(buffer)) => self.request_read(cx, read, buffer),
+            BlockingRead::Records(Ok(buffers)) => self.request_read(cx, read, buffers),
             BlockingRead::File(_, Err(error))
-            | BlockingRead::Backlog(Err(error))
+            | BlockingRead::Records(Err(error))
             | BlockingRead::Index(_, Err(error))
-            | BlockingRead::Large { bytes: Err(error), .. } => {
+            | BlockingRead::OnHeap { bytes: Err(error), .. } => {
                 self.read_failed(cx, &read, &error);
             }
         }
@@ -302,30 +337,6 @@ impl DiskReader {
             tracing::error!(partition = ?dir, %error, "a read failed");
         }
         end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
-    }
-
-    /// Handles the bytes of [`DiskReader::read_large`]. They are not cached, because the kernel
-    /// has read them through its page cache.
-    fn on_large_read(
-        &mut self,
-        cx: &mut Context<'_, impl StoreMessage>,
-        read: ColdRead,
-        plan: &DiskReadPlan,
-        raw: &[u8],
-    ) {
-        let Some(replica) = cx.logs.get(read.log_key) else {
-            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
-        };
-        let Some((from, upto, bytes_max)) = read.purpose.range() else {
-            return self.on_search_bytes_read(cx, read, plan, raw);
-        };
-        match replica.partition.log.finish_read(plan, from, upto, bytes_max, true, raw) {
-            Ok(found) => {
-                let slices = self.copied(cx, &raw[found.range]);
-                end_read(cx, read.purpose, slices);
-            }
-            Err(error) => self.nothing_found(cx, read, error),
-        }
     }
 
     /// The bytes that were read do not hold the wanted batch. Takes the next step, or fails.
@@ -372,26 +383,6 @@ impl DiskReader {
         self.read_again(cx, read);
     }
 
-    /// Slices with a copy of `bytes`, for what did not fit a read buffer.
-    fn copied(
-        &mut self,
-        cx: &mut Context<'_, impl StoreMessage>,
-        bytes: &[u8],
-    ) -> Result<Vec<Slice>, ErrorCode> {
-        let mut slices = Vec::new();
-        if !caches::may_read(cx, bytes.len()) {
-            return Ok(slices);
-        }
-        for piece in bytes.chunks(READ_BYTES_MAX) {
-            let Some(mut chunk) = cx.reactor.pool().take_for_reading(READ_BYTES_MAX) else {
-                return Ok(Vec::new());
-            };
-            chunk.append(piece);
-            slices.push(chunk.slice(0..piece.len()));
-        }
-        Ok(slices)
-    }
-
     /// Asks the log for a new plan.
     pub fn read_again(&mut self, cx: &mut Context<'_, impl StoreMessage>, mut read: ColdRead) {
         let Some((from, upto, bytes_max)) = read.purpose.range() else {
@@ -432,6 +423,20 @@ fn is_in_backlog(
     cx.logs
         .get(log_key)
         .is_some_and(|it| it.partition.log.is_in_backlog(plan.file, plan.position()))
+}
+
+/// The helpers that read a range of a segment, and how they open it. Those for a backlog never wait
+/// for the volume.
+fn helpers_for(
+    cx: &Context<'_, impl StoreMessage>,
+    log_key: LogKey,
+    plan: &DiskReadPlan,
+) -> (JobQueue, IoMode) {
+    if is_in_backlog(cx, log_key, plan) {
+        (JobQueue::CachedRead, IoMode::Buffered)
+    } else {
+        (JobQueue::FileRead, cx.settings.io)
+    }
 }
 
 /// A handle to read that segment with, if one is open.

@@ -170,10 +170,10 @@ pub enum BlockingRead {
     File(FileId, io::Result<File>),
     /// The two index files of a segment.
     Index(FileId, io::Result<(Vec<u8>, Vec<u8>)>),
-    /// Records of a backlog, from the page cache.
-    Backlog(io::Result<ReadBuf>),
-    /// More bytes than a read buffer holds, with the charge for them.
-    Large { plan: DiskReadPlan, bytes: io::Result<Vec<u8>>, _charge: MemoryCharge },
+    /// Records of a backlog from the page cache, or a batch that takes several read buffers.
+    Records(io::Result<Vec<ReadBuf>>),
+    /// A large batch in one piece on the heap, with the charge for it.
+    OnHeap { plan: DiskReadPlan, bytes: io::Result<Vec<u8>>, _charge: MemoryCharge },
     /// The result of a timestamp search in a compressed batch: a match, or the offset at which to
     /// continue.
     Searched(Result<Result<TimestampAndOffset, i64>, BatchError>),

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ use ringlog_partition::replica::{Partition, PartitionProgress, TopicName};
 use ringlog_partition::slab::{FetchKey, LogKey};
 use ringlog_partition::tier::read_cache::{CacheLimits, RemoteReadCache};
 use ringlog_shard::buf::{ReadBuf, Slice};
-use ringlog_shard::fs::DataDir;
+use ringlog_shard::fs::{DataDir, FileOpenMode};
 use ringlog_shard::sim::{self, Machine};
 use ringlog_shard::{CloseReason, ConnId, Reactor, Service, ShardConfig, ShardSender};
 use ringlog_simulation::seeds;
@@ -171,7 +172,17 @@ impl Shard {
 
     /// Has the store read all batches of a log, and asserts that this read ends exactly once.
     pub async fn read(&self, log_key: LogKey) -> Result<Vec<u8>, ErrorCode> {
-        self.step(move |turn| turn.begin_read(log_key)).await;
+        self.read_range(log_key, 0..i64::MAX, READ_BYTES_MAX).await
+    }
+
+    /// Like [`Shard::read`], for at most `bytes_max` of the batches with these offsets.
+    pub async fn read_range(
+        &self,
+        log_key: LogKey,
+        offsets: Range<i64>,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, ErrorCode> {
+        self.step(move |turn| turn.begin_read_of(log_key, offsets, bytes_max)).await;
         let mut reads = self.step(|turn| turn.take_reads()).await;
         assert_eq!(reads.len(), 1);
         reads.remove(0)
@@ -196,6 +207,15 @@ impl Shard {
         }
         assert!(bytes.drain(end..).all(|byte| byte == 0), "only zeros follow the last batch");
         bytes
+    }
+
+    /// Changes a partition's segment file behind the store's back.
+    pub fn overwrite_segment(&self, partition: i32, at: u64, bytes: &[u8]) {
+        self.machine.inspect(|| {
+            let path = format!("t-{partition}/00000000000000000000.log");
+            let file = DataDir::at(DATA_DIR.into()).open_buffered(path, FileOpenMode::Write);
+            file.unwrap().write_at(at, bytes).unwrap();
+        });
     }
 
     /// Whether the shard's journal of this kind has a record with this value.
@@ -267,12 +287,21 @@ impl Turn<'_> {
 
     /// Begins a read of all batches of a log.
     pub fn begin_read(&mut self, log_key: LogKey) {
+        self.begin_read_of(log_key, 0..i64::MAX, READ_BYTES_MAX);
+    }
+
+    fn begin_read_of(&mut self, log_key: LogKey, offsets: Range<i64>, bytes_max: usize) {
         let log = self.log(log_key);
-        let upto = log.end_offset();
-        let plan = within_a_read(log.read(0, upto, READ_BYTES_MAX, true).unwrap());
+        let (from, upto) = (offsets.start, offsets.end.min(log.end_offset()));
+        let plan = within_a_read(log.read(from, upto, bytes_max, true).unwrap());
         let entry_ref = FetchEntry { request: FetchKey::default(), pass: 0, at: 0 };
-        let purpose = ReadPurpose::Fetch { entry_ref, from: 0, upto, bytes_max: READ_BYTES_MAX };
+        let purpose = ReadPurpose::Fetch { entry_ref, from, upto, bytes_max };
         self.io().read(ColdRead { log_key, purpose, plan });
+    }
+
+    /// Whether a read has met a damaged batch.
+    pub fn has_found_damage(&self) -> bool {
+        self.host.events.iter().any(|event| matches!(event, StoreEvent::Damaged(..)))
     }
 
     /// The results of the reads that have ended since the last call.

@@ -1,7 +1,9 @@
 //! Tests of reads from memory, from disk, across the boundary between them, and by timestamp.
 
+use ringlog_wire::batch::BatchHeader;
+
 use super::*;
-use crate::log::DiskReadPlan;
+use crate::log::{DiskReadPlan, ReadBatches};
 use crate::{TimestampAndOffset, TimestampLookupStep, TimestampReadPlan};
 
 #[test]
@@ -89,6 +91,60 @@ fn what_is_read_again_fits_a_read_if_it_can() {
     assert_eq!(next.bytes, READ_BYTES);
     let part = &raw[next.at as usize..][..next.bytes];
     assert!(bench.log().finish_read(&next, 1, 5, READ_BYTES, true, part).is_ok());
+}
+
+#[test]
+fn a_batch_in_several_buffers_is_verified_as_a_whole() {
+    const BUFFER_BYTES: usize = 8192;
+    let mut bench = Bench::new(config());
+    bench.append(3, 20_000);
+    bench.settle();
+    bench.log().evict(u64::MAX);
+    let plan = DiskReadPlan { bytes: BUFFER_BYTES, ..disk_plan(&mut bench, 0) };
+    let file = bench.file(&plan.path);
+    let size = BatchHeader::parse(&file).expect("a batch").size();
+    let plan = plan.continuing(size as u64, 1, BUFFER_BYTES).expect("a second batch");
+    let first = &file[plan.at as usize..][..plan.bytes];
+    let found = bench.log().finish_read(&plan, 1, 3, 1, true, first);
+    let Err(ReadError::NeedMore(plan)) = found else { panic!("only a part came: {found:?}") };
+    let raw = &file[plan.at as usize..][..plan.bytes];
+    let mut finish = |raw: &[u8]| {
+        bench.log().finish_large_read(&plan, 1, &Vec::from_iter(raw.chunks(BUFFER_BYTES)))
+    };
+    let range = plan.skip..plan.skip + size;
+    assert_eq!(finish(raw), Ok(ReadBatches { range: range.clone(), next_offset: 2 }));
+
+    assert!(matches!(finish(&raw[..range.end - 1]), Err(ReadError::Corrupt { .. })));
+    // The bit in the base offset makes it 3, which no checksum covers.
+    for at in [range.start + 7, range.start + 30, BUFFER_BYTES, range.end - 1] {
+        let mut damaged = raw.to_vec();
+        damaged[at] ^= 2;
+        assert!(matches!(finish(&damaged), Err(ReadError::BadBatch { .. })), "at {at}");
+    }
+}
+
+#[test]
+fn the_batches_of_evicted_chunks_add_up_to_the_log() {
+    let mut bench = Bench::new(config());
+    for value_bytes in [10, 100, 3000, 70, 9000, 20_000, 1, 150_000, 40] {
+        bench.append(20, value_bytes);
+        bench.settle();
+    }
+    let expected = bench.read_all(0, 1 << 20);
+    let mut kept = Vec::new();
+    let mut next_offset = 0;
+    while bench.log().oldest_chunk().is_some() {
+        if let Some(batches) = bench.log().next_evicted() {
+            assert_eq!(batches.offsets.start, next_offset);
+            next_offset = batches.offsets.end;
+            batches.slices.iter().for_each(|slice| kept.extend_from_slice(slice.as_ref()));
+        }
+        assert!(bench.log().evict(1) > 0);
+    }
+    assert!(kept == expected && next_offset == bench.log().end_offset());
+
+    bench.append(1, 100);
+    assert!(bench.log().next_evicted().is_none(), "the chunk is not written yet");
 }
 
 #[test]

@@ -10,11 +10,13 @@ use std::io;
 use ringlog_dirs::scheduler::IoClass;
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
 use ringlog_storage::{DiskReadPlan, ReadError, ReadPlan};
+use ringlog_wire::batch::parts_in;
 
 use super::{DiskReader, end_read, is_in_backlog, read_handle};
+use crate::caches;
 use crate::context::Context;
 use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadPurpose, ReadRecipient, within_a_read};
-use crate::files::read_cache::{CachedBatchesEnd, SegmentKey, SegmentOffset};
+use crate::files::read_cache::{CachedBatchesEnd, RunSlices, SegmentKey, SegmentOffset};
 use crate::message::StoreMessage;
 
 /// The most reads that wait for one disk read. Further fetches try again later. Without a limit,
@@ -109,10 +111,12 @@ impl DiskReader {
     ) {
         let shared = by.start().and_then(|start| self.in_flight.remove(&start));
         match (by, result) {
-            (ReadRecipient::Request(read), Ok(buffer)) => self.request_read(cx, read, buffer),
+            (ReadRecipient::Request(read), Ok(buffer)) => self.request_read(cx, read, vec![buffer]),
             (ReadRecipient::Request(read), Err(error)) => self.read_failed(cx, &read, &error),
             // Errors are not reported here. The fetch that repeats this read will get them.
-            (ReadRecipient::Ahead(start, plan), Ok(buffer)) => drop(keep(cx, start, &plan, buffer)),
+            (ReadRecipient::Ahead(start, plan), Ok(buffer)) => {
+                drop(keep(cx, start, &plan, vec![buffer]))
+            }
             (ReadRecipient::Ahead(..), Err(_)) => {}
         }
         for read in shared.into_iter().flat_map(|shared| shared.waiting) {
@@ -120,19 +124,19 @@ impl DiskReader {
         }
     }
 
-    /// Serves `read` from the `buffer` that was read for it, and caches that.
+    /// Serves `read` from the `buffers` that were read for it, and caches them.
     pub(super) fn request_read(
         &mut self,
         cx: &mut Context<'_, impl StoreMessage>,
         read: ColdRead,
-        buffer: ReadBuf,
+        buffers: Vec<ReadBuf>,
     ) {
         let ReadPlan::Disk(plan) = &read.plan.clone() else { unreachable!("it read the disk") };
         let Some(start) = read.start() else {
-            return self.on_search_bytes_read(cx, read, plan, &buffer);
+            return self.on_search_bytes_read(cx, read, plan, &buffers[0]);
         };
         let is_sequential = cx.disk.read_cache.continued(start).is_some();
-        if let Err(error) = keep(cx, start, plan, buffer) {
+        if let Err(error) = keep(cx, start, plan, buffers) {
             return self.nothing_found(cx, read, error);
         }
         match serve_from_cache(cx, &read) {
@@ -172,7 +176,12 @@ fn serve_from_cache(cx: &mut Context<'_, impl StoreMessage>, read: &ColdRead) ->
     }
     // A fetch that wants more than one buffer asks again.
     let bytes_max = bytes_max.min(READ_BYTES_MAX);
-    let mut hit = cx.disk.read_cache.read(start, upto, bytes_max, cx.reactor.pool().clock())?;
+    // Records that come back from spare memory take the same room as those from the disk.
+    if cx.disk.read_cache.is_in_spare_memory(start) && !caches::may_hold_read(cx, bytes_max) {
+        end_read(cx, read.purpose, Ok(Vec::new()));
+        return Some(start.offset);
+    }
+    let mut hit = cx.disk.read_cache.read(cx.reactor.pool(), start, upto, bytes_max)?;
     if let Some(replica) = cx.logs.get(read.log_key).filter(|_| hit.next == hit.ahead) {
         let left = bytes_max.saturating_sub(hit.slices.iter().map(|slice| slice.len()).sum());
         hit.slices.extend(replica.partition.log.read_rest(
@@ -186,21 +195,23 @@ fn serve_from_cache(cx: &mut Context<'_, impl StoreMessage>, read: &ColdRead) ->
     Some(hit.ahead)
 }
 
-/// Lets the log verify all batches in `buffer`, which was read for `plan`, and caches them.
+/// Lets the log verify all batches in `buffers`, which were read for `plan`, and caches them.
 fn keep(
     cx: &mut Context<'_, impl StoreMessage>,
     start: SegmentOffset,
     plan: &DiskReadPlan,
-    buffer: ReadBuf,
+    buffers: Vec<ReadBuf>,
 ) -> Result<(), ReadError> {
-    let log_key = start.segment.log_key;
     let from = start.offset;
-    let log = &cx.logs.get(log_key).ok_or(ReadError::Stale)?.partition.log;
-    let found = log.finish_read(plan, from, i64::MAX, usize::MAX, true, &buffer)?;
+    let log = &cx.logs.get(start.segment.log_key).ok_or(ReadError::Stale)?.partition.log;
+    let found = match &buffers[..] {
+        [buffer] => log.finish_read(plan, from, i64::MAX, usize::MAX, true, buffer)?,
+        several => log.finish_large_read(plan, from, several)?,
+    };
     let end =
         CachedBatchesEnd { offset: found.next_offset, position: plan.at + found.range.end as u64 };
-    let memory_bytes = buffer.capacity();
-    let batches = buffer.freeze().slice(found.range);
-    cx.disk.read_cache.insert(start, batches, end, memory_bytes, cx.reactor.pool().clock());
+    let read = RunSlices::from_iter(buffers.into_iter().map(ReadBuf::freeze));
+    let batches = parts_in(&read, found.range).map(|(slice, part)| slice.slice(part));
+    cx.disk.read_cache.insert(cx.reactor.pool(), start, batches.collect(), end);
     Ok(())
 }
