@@ -26,6 +26,7 @@ use ringlog_config::{
 };
 use ringlog_dirs::blocking::carry_out;
 use ringlog_metrics::loggers;
+use ringlog_shard::buf::keep_freed_heap;
 use ringlog_shard::cgroup::CgroupLimits;
 use ringlog_shard::placement::Cpus;
 use ringlog_tools::{
@@ -230,6 +231,7 @@ fn print_plan_or_result(text: &str, is_confirmed: bool) -> ExitCode {
 }
 
 fn serve_until_signal(config: Config) -> anyhow::Result<ExitCode> {
+    keep_freed_heap(config.freed_heap_bytes());
     let xfsz = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(SIGXFSZ, xfsz).context("SIGXFSZ")?;
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP]).context("signals")?;
