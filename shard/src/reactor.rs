@@ -40,6 +40,8 @@ const HEADS_MAX: u8 = 4;
 /// receive buffers hold. The kernel copies them while it submits, so more would delay the disk's
 /// writes and all responses, and push the records out of the CPU's cache.
 const CHUNK_BYTES_PER_TURN: usize = 2 << 20;
+/// The most sockets whose waiting input is counted at a time, which takes about 100 µs.
+const COUNTED_SOCKETS_MAX: usize = 256;
 
 /// One end of a connection between two threads of this process. It has no address, so no other
 /// process can reach it. See [`Reactor::adopt`].
@@ -345,6 +347,21 @@ impl<M: Send + 'static> Reactor<M> {
     /// handshakes.
     pub fn stashed_bytes(&self) -> usize {
         self.stashed + self.handshakes.held_bytes
+    }
+
+    /// The bytes in the sockets of the connections that wait for their turn to receive. Each socket
+    /// takes a system call, so the count ends at `enough`, or after [`COUNTED_SOCKETS_MAX`].
+    pub fn waiting_input_bytes(&self, enough: u64) -> u64 {
+        let starved = self.starved.iter().map(|(_, conn)| conn);
+        let mut bytes = 0;
+        for conn in self.deferred.chunk_receives.iter().chain(starved).take(COUNTED_SOCKETS_MAX) {
+            if bytes >= enough {
+                break;
+            }
+            let found = self.conns.get(*conn).filter(|found| found.is_open() && !found.paused);
+            bytes += found.map_or(0, |found| found.socket.unread_bytes());
+        }
+        bytes
     }
 
     /// Turns throttling on or off. While throttled, each accepted connection receives one small

@@ -122,6 +122,15 @@ impl Socket {
         }
     }
 
+    /// The bytes that have arrived, and that nobody has received yet.
+    pub(crate) fn unread_bytes(&self) -> u64 {
+        match self {
+            Socket::Kernel(socket) => rustix::io::ioctl_fionread(&**socket).unwrap_or(0),
+            #[cfg(feature = "sim")]
+            Socket::Simulated(socket) => socket.unread_bytes(),
+        }
+    }
+
     /// Lets the whole send buffer fill. A socket that refuses this has no such limit.
     pub(crate) fn lift_unsent_limit(&self) {
         match self {

@@ -235,6 +235,12 @@ impl<T> IoScheduler<T> {
             || self.volume.stalled_shards.load(Relaxed) > 0
     }
 
+    /// Notes that producers wait for the queued writes. Those cannot pile up, so the time so far
+    /// does not show that the volume is behind.
+    pub fn note_backpressure(&mut self, now: Instant) {
+        self.writes_wait_since = self.writes_wait_since.and(Some(now));
+    }
+
     /// Takes the request that is to start now, if there is one. Call it in each turn until there is
     /// none, so that the volume gets back what the shard has claimed and not used.
     pub fn pop(&mut self, now: Instant) -> Option<T> {

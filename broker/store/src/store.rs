@@ -199,7 +199,7 @@ impl<M> LogStore<M> {
 
     /// When the store has a delayed write or read to start, even if nothing completes.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        if self.workers.journals.is_due() { Some(now) } else { self.disk.deadline(now) }
+        self.workers.journals.deadline(now).into_iter().chain(self.disk.deadline(now)).min()
     }
 
     /// Whether a segment waits for a file descriptor. Nothing signals when one is free.

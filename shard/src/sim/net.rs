@@ -373,6 +373,10 @@ impl Socket {
         })
     }
 
+    pub(crate) fn unread_bytes(&self) -> u64 {
+        with(|world| world.net.sockets[self.0].inbox.len() as u64)
+    }
+
     pub(crate) fn shut_down(&self) {
         // The world no longer exists while a simulation is being torn down.
         WORLD.with_borrow_mut(|world| world.as_mut().map(|world| world.close(self.0, false)));

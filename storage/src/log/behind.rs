@@ -68,8 +68,19 @@ impl<M: ChunkAllocator> Log<M> {
         }
     }
 
-    /// Sets whether a journal takes care of all records so far. If so, the log writes only large
-    /// pieces, and what is demanded. Otherwise it writes everything at once.
+    /// The segment that the log appends to, and how many whole pieces of `gather_bytes` it has.
+    #[inline]
+    pub(crate) fn current_piece(&self) -> (FileId, u64) {
+        (self.active().file, self.active().size / self.config.gather_bytes)
+    }
+
+    /// Whether writes of the log wait for their turn or are in flight.
+    pub(crate) fn has_pending_pieces(&self) -> bool {
+        self.has_due_records() || self.open_segments().any(|(_, writer)| !writer.flights.is_empty())
+    }
+
+    /// Sets whether a journal takes care of all records so far, or will. If so, the log writes only
+    /// large pieces, and what is demanded. Otherwise it writes everything at once.
     pub fn write_behind(&mut self, is_write_behind: bool) {
         let writers = self.segments.iter_mut().rev().map_while(|it| it.writer.as_mut());
         for writer in writers {

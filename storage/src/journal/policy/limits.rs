@@ -70,6 +70,22 @@ pub const BRIDGED_SPAN: Duration = Duration::from_secs(2);
 /// more, a write to the segment's page cache costs less than a copy in the journal.
 pub const SMALL_WRITE: Fraction = Fraction(4);
 
+/// A log may gather if it fills a piece of `gather_bytes` in this time. That is also the longest
+/// time for which its records wait for the rest of their piece.
+pub const PIECE_TIME_MAX: Duration = Duration::from_millis(100);
+/// The least input that has to wait before logs gather, in bytes: what a full shard takes in two
+/// turns. Less can be a passing bunch of requests.
+pub const GATHERING_INPUT_BYTES_MIN: u64 = 4 << 20;
+/// Gathered records wait for the volume for about this long. After that the volume is the limit,
+/// and the page cache should take the burst.
+pub const GATHERING_WAIT_MAX: Duration = Duration::from_millis(500);
+/// No log gathers for this time afterwards. The volume needs some of it to be seen as behind.
+pub const GATHERING_PAUSE: Duration = Duration::from_secs(2);
+/// How often the busy logs are visited.
+pub const GATHERING_REVIEW: Duration = Duration::from_millis(10);
+
+const _: () = assert!(2 * PIECE_TIME_MAX.as_millis() < GATHERING_WAIT_MAX.as_millis());
+
 /// Linux writes a file back this long after it became dirty (`vm.dirty_expire_centisecs`). If it
 /// comes earlier, the disk gets the journal's bytes in vain, and nothing else happens.
 const LINUX_WRITE_BACK_AGE: Duration = Duration::from_secs(30);

@@ -1,9 +1,11 @@
 //! What a journal's policy needs from the owner of the logs.
 
+use std::time::Instant;
+
 use ringlog_wire::TopicPartition;
 
 use crate::journal::JournalKind;
-use crate::{ChunkAllocator, Log};
+use crate::{ChunkAllocator, FileId, Log};
 
 /// The open logs of a shard.
 pub trait LogTable {
@@ -48,4 +50,17 @@ pub struct JournalUsage {
     pub(super) first_pin: u64,
     /// The number of the log's newest pin.
     pub(super) last_pin: Option<u64>,
+    pub(super) pace: LogPace,
+}
+
+/// How fast a log fills its pieces, and since when it gathers.
+#[derive(Default)]
+pub(super) struct LogPace {
+    /// The piece that the log is filling, and when it began.
+    pub piece: Option<((FileId, u64), Instant)>,
+    /// Present while the log is in the list of busy logs: when the current piece has to be full.
+    pub busy_until: Option<Instant>,
+    /// Present while the log gathers: an end offset that it had, and when. It stands for all
+    /// records that wait, until it is durable.
+    pub awaited: Option<(i64, Instant)>,
 }

@@ -19,7 +19,8 @@
 //!
 //! A journal is a bridge, and no reservoir. When producers are faster than the disk, the logs keep
 //! their [backlog](Log::has_backlog) in the page cache of their segments. If that lasts, the
-//! busy logs bypass the journal.
+//! busy logs bypass the journal. They also do when producers are faster than the shard; see
+//! [`gathering`].
 //!
 //! Invariants:
 //! - At most one group is under way.
@@ -27,6 +28,7 @@
 //! - No frame overwrites an entry that a log still needs (see [`space`]).
 
 mod early_writes;
+mod gathering;
 mod limits;
 mod logs;
 mod rotation;
@@ -38,6 +40,7 @@ mod tests;
 use std::time::Instant;
 
 use self::early_writes::EarlyWrites;
+use self::gathering::Gathering;
 use self::limits::{
     BRIDGED_SPAN, BUSY_FILES_ROOM, EMPTYING_AGE, ERASURE_AGE, ERASURE_STEP, ERROR_PAUSE,
     GROUP_TIME_MAX, GROWTH_BYTES, LOGS_PER_TICK, OVERDUE, QUIET_BUSY_FILES_ROOM, QUIET_LOGS_MAX,
@@ -47,19 +50,10 @@ pub use self::limits::{FRAME_BYTES_MAX, WORTHWHILE_BYTES};
 pub use self::logs::{JournalUsage, LogMut, LogTable};
 use self::rotation::FileRotation;
 pub use self::rotation::{FileJob, JournalFileAction};
-pub use self::route::{BypassReason, JournalConditions, WriteRoute};
+pub use self::route::{BypassReason, JournalConditions, JournalWriteMode, WriteRoute};
 use self::space::JournalSpace;
 use super::{ENTRY_HEADER_BYTES, FrameHeader, JournalFences, JournalKind};
 use crate::{BLOCK_BYTES, Log, SegmentExtent};
-
-/// How the owner writes a journal's frames.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JournalWriteMode {
-    /// The shard writes each frame itself, and waits for the write.
-    Blocking,
-    /// The shard submits the writes, and they complete in any order.
-    Submitted,
-}
 
 /// Where and how the owner has to write a frame.
 pub struct FramePlacement {
@@ -130,6 +124,8 @@ pub struct JournalPolicy<T: LogTable> {
     rotation: FileRotation,
     /// Present if Linux would write back a journal that uses its whole size.
     early_writes: Option<EarlyWrites>,
+    /// Present for a cached journal. Without a flushed one, each log would need its own flush.
+    gathering: Option<Gathering<T>>,
     /// Whether a frame has to release a file, even if there are no records.
     wants_frame: bool,
     slowness: Option<VolumeSlowness>,
@@ -164,6 +160,7 @@ impl<T: LogTable> JournalPolicy<T> {
             space: JournalSpace::new(kind, size),
             rotation: FileRotation::new(kind, working_size),
             early_writes,
+            gathering: (kind == JournalKind::Cached).then(Gathering::new),
             wants_frame: false,
             slowness: None,
             is_overloaded: false,
@@ -196,6 +193,24 @@ impl<T: LogTable> JournalPolicy<T> {
         self.early_writes.is_some()
     }
 
+    /// Whether the acknowledgements of busy logs wait for their segments, so that the volume slows
+    /// their producers down.
+    pub fn is_gathering(&self) -> bool {
+        self.gathering.as_ref().is_some_and(Gathering::is_on)
+    }
+
+    /// Up to how many bytes the next [`JournalPolicy::begin_turn`] needs to know the waiting input.
+    #[inline]
+    pub fn input_bytes_wanted(&self, now: Instant) -> u64 {
+        self.gathering.as_ref().and_then(|gathering| gathering.input_bytes_wanted(now)).unwrap_or(0)
+    }
+
+    /// When the owner has to begin a turn even if nothing happens.
+    #[inline]
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        if self.is_group_due() { Some(now) } else { self.gathering.as_ref()?.deadline() }
+    }
+
     /// The bytes that cannot be reused yet.
     pub fn used_bytes(&self) -> u64 {
         self.space.used()
@@ -222,6 +237,9 @@ impl<T: LogTable> JournalPolicy<T> {
         let mut waiting = 0;
         for (log, usage) in logs.keys_in(self.dir).filter_map(|key| logs.log(key, self.kind)) {
             self.space.check_pinned(log, usage);
+            if let Some(gathering) = &self.gathering {
+                gathering.check_log(&usage.pace);
+            }
             waiting += usize::from(usage.is_waiting);
         }
         let is_open = |key: &&T::Key| logs.log(**key, self.kind).is_some();
@@ -255,6 +273,12 @@ impl<T: LogTable> JournalPolicy<T> {
             && self.next_search.is_none_or(|at| at <= now)
         {
             self.carry_failed_logs(now, logs);
+        }
+        if let Some(gathering) = &mut self.gathering {
+            // A journal that fills up has other logs, whose producers the volume does not slow
+            // down.
+            let has_room = self.space.spare() > BUSY_FILES_ROOM.of(self.space.size);
+            gathering.begin_turn(now, logs, conditions, self.closed.is_none() && has_room);
         }
         self.slowness.take_if(|slowness| slowness.last + BRIDGED_SPAN < now);
         if conditions.is_volume_behind {
@@ -365,6 +389,11 @@ impl<T: LogTable> JournalPolicy<T> {
         // Even a closed journal protects the records that it has.
         if bytes == Ok(0) {
             return WriteRoute::Journal;
+        }
+        if let Some(gathering) = &mut self.gathering
+            && gathering.takes(key, log, &mut usage.pace)
+        {
+            return WriteRoute::Gathering;
         }
         match bytes.and_then(|bytes| self.admit(bytes, log)) {
             Ok(()) => {

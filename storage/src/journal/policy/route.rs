@@ -1,6 +1,5 @@
-//! The two ways that a log's new records can take, and every reason for bypassing the journal.
+//! The ways that a log's new records can take, and every reason for bypassing the journal.
 
-use super::JournalWriteMode;
 use crate::journal::JournalKind;
 
 /// The write for which the acknowledgements of a log's new records wait.
@@ -8,8 +7,21 @@ use crate::journal::JournalKind;
 pub enum WriteRoute {
     /// The journal takes the records, and the log writes its segment later.
     Journal,
+    /// The log writes its segment when it has a large piece. Until then it may get another route.
+    Gathering,
     /// The log writes its segment at once.
     Segment(BypassReason),
+}
+
+impl WriteRoute {
+    /// The argument for [`Log::write_behind`](crate::Log::write_behind).
+    #[inline]
+    pub fn is_write_behind(self) -> bool {
+        match self {
+            WriteRoute::Journal | WriteRoute::Gathering => true,
+            WriteRoute::Segment(_) => false,
+        }
+    }
 }
 
 /// Why a log's records do not go into a journal.
@@ -45,6 +57,15 @@ pub enum BypassReason {
     LargeWrite,
 }
 
+/// How the owner writes a journal's frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JournalWriteMode {
+    /// The shard writes each frame itself, and waits for the write.
+    Blocking,
+    /// The shard submits the writes, and they complete in any order.
+    Submitted,
+}
+
 /// The state of a shard and of one log directory in a turn.
 #[derive(Clone, Copy, Debug)]
 pub struct JournalConditions {
@@ -58,6 +79,9 @@ pub struct JournalConditions {
     pub is_volume_behind: bool,
     /// Whether logs of this shard wait for their turn to write.
     pub has_queued_writes: bool,
+    /// The bytes that have arrived in sockets, and wait until the shard has time for them. It is
+    /// enough to count up to [`input_bytes_wanted`](super::JournalPolicy::input_bytes_wanted).
+    pub waiting_input_bytes: u64,
     /// Whether the broker has other disks too.
     pub has_other_disks: bool,
     /// How many shards have their journals on the disk.

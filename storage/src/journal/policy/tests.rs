@@ -1,5 +1,7 @@
 //! Drives a policy as a shard does, with real logs on simulated disks.
 
+mod gathering;
+
 use std::time::Duration;
 
 use ringlog_ids::WallTime;
@@ -19,6 +21,7 @@ const TOLERABLE: JournalConditions = JournalConditions {
     spare_disk_bytes: 6 * SIZE + 1,
     is_volume_behind: false,
     has_queued_writes: false,
+    waiting_input_bytes: 0,
     has_other_disks: false,
     shards: 3,
     is_short_of_memory: false,
@@ -125,7 +128,7 @@ impl Bench {
     fn route(&mut self, key: usize) -> WriteRoute {
         let LocalReplica { log, usage, .. } = &mut self.logs[key];
         let route = self.policy.route(key, log, usage, true);
-        log.write_behind(route == WriteRoute::Journal);
+        log.write_behind(route.is_write_behind());
         route
     }
 

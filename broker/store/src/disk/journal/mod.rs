@@ -13,6 +13,7 @@
 mod writing;
 
 use std::io;
+use std::time::Instant;
 
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_dirs::scheduler::IoClass;
@@ -63,19 +64,26 @@ impl Journals {
             let available = cx.dirs.open[dir].space.available();
             let scheduler = &cx.disk.dirs[dir].scheduler;
             let has_queued_writes = scheduler.queued(IoClass::Behind).next().is_some();
+            let now = cx.reactor.now();
+            let policies = journals.iter().flatten().map(|journal| &journal.policy);
+            let wanted = policies.map(|policy| policy.input_bytes_wanted(now)).max().unwrap_or(0);
             let conditions = JournalConditions {
                 is_stopping: cx.is_stopping,
                 has_stranded_logs: !cx.disk.dirs[dir].fences.stranded.is_empty(),
                 spare_disk_bytes: available.saturating_sub(PREALLOCATION_KEEP_BYTES),
-                is_volume_behind: scheduler.is_behind(cx.reactor.now()),
+                is_volume_behind: scheduler.is_behind(now),
                 has_queued_writes,
+                waiting_input_bytes: cx.reactor.waiting_input_bytes(wanted),
                 has_other_disks: cx.dirs.are_several(),
                 shards: cx.settings.shards as u64,
                 is_short_of_memory: is_short_of_memory
                     || cx.logs.by_dir[dir].held_bytes > cx.memory_per_dir() / 2,
             };
             for journal in journals.iter_mut().flatten() {
-                journal.policy.begin_turn(cx.reactor.now(), cx.logs, &conditions);
+                journal.policy.begin_turn(now, cx.logs, &conditions);
+                if journal.policy.is_gathering() {
+                    cx.disk.dirs[dir].scheduler.note_backpressure(now);
+                }
                 if !cx.is_stopping {
                     journal.rotate(cx);
                 }
@@ -103,7 +111,7 @@ impl Journals {
             }
             None => WriteRoute::Segment(BypassReason::NoJournal),
         };
-        log.write_behind(route == WriteRoute::Journal);
+        log.write_behind(route.is_write_behind());
     }
 
     /// Writes what was offered, unless it has to wait. Returns whether anything was done.
@@ -140,9 +148,9 @@ impl Journals {
         journal.file_job_done(cx, job, result);
     }
 
-    /// Whether [`Journals::write`] has something to do.
-    pub fn is_due(&self) -> bool {
-        self.all().any(|journal| journal.policy.is_group_due())
+    /// When a journal needs the next commit even if nothing happens.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        self.all().filter_map(|journal| journal.policy.deadline(now)).min()
     }
 
     /// Once a second.
