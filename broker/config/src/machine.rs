@@ -50,6 +50,11 @@ impl MachineResources {
                 bytes.div_ceil(1 << 20)
             ));
         }
+        // Such a value has most likely lost its unit.
+        if flags.spare_memory.is_some() && (1..MEMORY_PER_SHARD_MIN).contains(&bytes) {
+            let least = MEMORY_PER_SHARD_MIN >> 20;
+            return Err(invalid!("expected 0 or at least {least}M, found {bytes} bytes"));
+        }
         Ok(bytes)
     }
 

@@ -41,6 +41,7 @@ fn a_node_uses_spare_memory_unless_it_was_given_a_size() {
     assert_eq!(spare(Some("1G"), None), Ok(0));
     assert_eq!(spare(Some("1G"), Some("6G")), Ok(6 << 30));
     assert!(spare(None, Some("9G")).unwrap_err().starts_with("--spare-memory: expected at most"));
+    assert!(spare(None, Some("40")).unwrap_err().ends_with("0 or at least 32M, found 40 bytes"));
     assert!(spare(None, Some("all")).unwrap_err().starts_with("--spare-memory: "));
 }
 
