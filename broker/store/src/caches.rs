@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use ringlog_budgets::account::MemoryCategory;
+use ringlog_metrics::DiskOpCategory;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::LARGE_PAGE_BYTES;
 
@@ -113,13 +114,30 @@ pub fn avoid_page_faults(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) 
     {}
 }
 
+/// Notes that a read of a log needs the disk. A read of records begins at an `offset`.
+pub fn note_miss(cx: &mut Context<'_, impl StoreMessage>, log_key: LogKey, offset: Option<i64>) {
+    let now = Some(cx.reactor.now());
+    cx.disk.read_at = now;
+    let Some(replica) = cx.logs.get_mut(log_key) else { return };
+    replica.portable.read_at = now;
+    let read_bytes = cx.counters.disk[DiskOpCategory::Read as usize].bytes;
+    let saved_by = offset.and_then(|offset| replica.portable.scanned.note(offset, read_bytes));
+    let share = cx.reactor.pool().budget_bytes() / READING_SHARE;
+    if saved_by.is_some_and(|cache_bytes| cache_bytes <= share as u64) {
+        cx.disk.reread_at = now;
+    }
+}
+
 /// Makes room for the buffers of a read of `bytes`, and says whether it may begin.
 pub fn may_read(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) -> bool {
+    let is_repeated = cx.disk.reread_at.is_some_and(|at| cx.reactor.now() < at + MISS_COUNTS_FOR);
     let pool = cx.reactor.pool();
     let runs = &mut cx.disk.read_cache;
-    // Few scans are repeated, so what one has left behind is worth no page fault. Spare memory
-    // keeps it better than the pool, where it would be gone just before the scan comes round again.
-    while runs.scanned_bytes() > SMALL_POOL_BYTES
+    // What a scan has left behind is worth page faults only if readers come back, and it all fits.
+    // Otherwise spare memory keeps it better than the pool, where it would be gone just before the
+    // scan comes round again.
+    while !is_repeated
+        && runs.scanned_bytes() > SMALL_POOL_BYTES
         && (runs.spare_bytes_max > 0 || !pool.has_touched_capacity(bytes))
         && runs.evict_scanned(pool)
     {}

@@ -15,6 +15,7 @@ use ringlog_shard::fs::File;
 use ringlog_storage::FileId;
 use ringlog_storage::journal::{JournalFences, JournalUsage};
 
+use crate::files::scan::ScannedRange;
 use crate::files::segment_file::{Lease, SegmentFile};
 use crate::log_sets::CachedLogSummary;
 use crate::log_state::{LogMoveStep, LogState};
@@ -39,6 +40,8 @@ pub(crate) struct PortableState {
     pub flush_due_ms: Option<i64>,
     /// When the log was last read from the disk.
     pub read_at: Option<Instant>,
+    /// What was read from the disk.
+    pub scanned: ScannedRange,
     /// The address for the answers of the bucket, from the log's first request on.
     pub identity: Option<LogIdentity>,
 }

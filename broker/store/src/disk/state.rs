@@ -91,6 +91,8 @@ pub struct DiskState<M> {
     pub read_cache: ReadCache,
     /// When records were last read from a disk.
     pub read_at: Option<Instant>,
+    /// When records were last read from a disk again, although the pool could have kept them.
+    pub reread_at: Option<Instant>,
     /// A read has found no memory since the last tick.
     pub has_delayed_reads: bool,
     /// A read has found memory since the last tick.
@@ -138,6 +140,7 @@ impl<M> DiskState<M> {
             is_short_of_memory: false,
             read_cache: ReadCache::default(),
             read_at: None,
+            reread_at: None,
             has_delayed_reads: false,
             has_begun_reads: false,
         }

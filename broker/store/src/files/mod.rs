@@ -5,4 +5,5 @@ pub mod deleted_files;
 pub mod handles;
 pub mod read;
 pub mod read_cache;
+pub mod scan;
 pub mod segment_file;
