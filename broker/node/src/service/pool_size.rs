@@ -59,8 +59,9 @@ pub struct PoolSize {
     borrowed: usize,
     /// The shard's intake when the loan was last settled, and that time.
     settled: Option<(u64, Instant)>,
-    /// The most spare bytes of the node: by its configuration, and now.
+    /// The most spare bytes that the configuration allows the node.
     spare_max: u64,
+    /// The part of them that the host can spare now.
     spare: u64,
     /// The budget that the pool was last given.
     budget: usize,
@@ -115,11 +116,8 @@ impl PoolSize {
         // beside the smallest budget, and must not depend on a loan.
         let budget_min = cx.account.total() / 4;
         let left = cx.account.left_for_records();
-        let own_spare = cx.shared.config.spare_bytes_for(left, self.spare);
-        cx.reactor.pool().set_spliced_bytes_max(left.saturating_sub(budget_min) + own_spare);
-        // They take spare memory first.
-        let held = cx.reactor.pool().held_bytes();
-        let left = left.saturating_sub(held.saturating_sub(own_spare));
+        cx.reactor.pool().set_spliced_bytes_max(left.saturating_sub(budget_min));
+        let left = left.saturating_sub(cx.reactor.pool().held_bytes());
         self.least_left = self.least_left.min(left);
         self.own = self.own.min(left);
         if self.grows_at.is_none_or(|at| at <= now) {
@@ -138,7 +136,7 @@ impl PoolSize {
             cx.reactor.pool().set_budget(budget);
         }
         if self.shrinks_at.is_none_or(|at| at <= now) {
-            let spare = cx.shared.config.spare_bytes_for(budget, self.spare).saturating_sub(held);
+            let spare = cx.shared.config.spare_bytes_for(budget, self.spare);
             let has_excess = cx.store().limit_spare_memory(spare, STEP_BYTES);
             self.shrinks_at = (shrink(cx) || has_excess).then(|| now + STEP_PAUSE);
         }

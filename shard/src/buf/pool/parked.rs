@@ -104,12 +104,19 @@ impl BufferPool {
         self.parked.stranded.first().map(|(_, page)| *page)
     }
 
-    /// Whether the page of a slice of this pool can become discardable. It cannot once a piece of
-    /// it is retired, and parking would only keep that page from being replaced.
+    /// Whether parking a slice of this pool gains anything.
+    ///
+    /// A page with a retired piece can never become discardable. And a spliced page counts against
+    /// the limit of spliced pages for as long as it is parked, because a receiver may hold it. At
+    /// that limit, newer records need its place.
     pub fn is_worth_parking(&mut self, slice: &Slice) -> bool {
         self.reclaim();
-        let page = self.supers.get(megabytes_of_page(slice.place().0.offset));
-        page.is_some_and(|page| page.iter().all(|megabyte| megabyte.retired == 0))
+        let mut megabytes = megabytes_of_page(slice.place().0.offset);
+        let Some(page) = self.supers.get(megabytes.clone()) else { return false };
+        let has_retired = page.iter().any(|megabyte| megabyte.retired != 0);
+        let marks = &self.shared.marks;
+        let blocks_splicing = marks.is_at_limit() && megabytes.any(|at| marks.is_spliced(at));
+        !has_retired && !blocks_splicing
     }
 
     /// Keeps the bytes of a slice of this pool for [`BufferPool::restore`].

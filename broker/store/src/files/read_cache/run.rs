@@ -80,7 +80,7 @@ impl Run {
         }
     }
 
-    /// The run in spare memory, unless Linux could never take its pages there.
+    /// The run in spare memory, unless its pages are not worth parking.
     pub fn into_spare(self, pool: &mut BufferPool) -> Option<Run> {
         let RunMemory::Pool(slices) = &self.memory else { return Some(self) };
         if !slices.iter().all(|slice| pool.is_worth_parking(slice)) {

@@ -96,6 +96,18 @@ fn the_loss_of_any_block_is_noticed_unless_it_had_only_zeros() {
 }
 
 #[test]
+#[cfg_attr(miri, ignore = "it fills megabytes")]
+fn a_spliced_page_is_parked_only_below_the_limit_of_spliced_pages() {
+    let mut pool = BufferPool::new("test", 4 * MIB).unwrap();
+    let slices = [1, 2, 3].map(|byte| filled(&mut pool, MIB, byte).unwrap().slice(0..MIB));
+    slices[0].mark_spliced();
+    for (spliced_max, expected) in [(4 * MIB, [true; 3]), (2 * MIB, [false, false, true])] {
+        pool.shared.marks.allow(Some(spliced_max));
+        assert_eq!(slices.each_ref().map(|slice| pool.is_worth_parking(slice)), expected);
+    }
+}
+
+#[test]
 #[ignore = "needs huge pages, which Linux reclaims at once"]
 #[cfg(not(miri))]
 fn linux_takes_parked_pages_but_not_restored_ones() {
