@@ -36,7 +36,7 @@ const MISS_COUNTS_FOR: Duration = Duration::from_secs(60);
 /// With spare memory, 1/16 of the pool is kept free, so that the pre-faulting thread can work
 /// ahead.
 const HEADROOM_SHARE: usize = 16;
-/// That is at most what a full shard fills while the thread waits for a time slice, in bytes.
+/// The most headroom, in bytes. A full shard fills this much while the thread waits for the core.
 const HEADROOM_BYTES_MAX: usize = 64 << 20;
 
 /// Spare records that Linux cannot take, because their page has other contents too, may take 1/8 of
@@ -83,8 +83,8 @@ fn recycle_spare_memory(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) {
         return;
     }
     let budget = cx.reactor.pool().budget_bytes();
-    // A large request overdraws the budget, and must not empty the caches first.
     let headroom = (budget / HEADROOM_SHARE).clamp(LARGE_PAGE_BYTES, HEADROOM_BYTES_MAX);
+    // A large request overdraws the budget, and must not empty the caches first.
     let bytes = bytes.min(budget / READING_SHARE);
     while !cx.reactor.pool().has_capacity(bytes + headroom) && evict_local(cx) {}
     let pool = cx.reactor.pool();
