@@ -4,5 +4,4 @@
 
 pub mod check;
 pub mod cli;
-pub mod log_writer;
 pub mod serve;

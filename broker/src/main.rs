@@ -17,7 +17,6 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use clap_complete::Shell;
 use ringlog_broker::cli::{BrokerArgs, Cli, Command};
-use ringlog_broker::log_writer::LogWriter;
 use ringlog_broker::{check, serve};
 use ringlog_client::Error;
 use ringlog_config::{
@@ -25,6 +24,7 @@ use ringlog_config::{
     random_uuid,
 };
 use ringlog_dirs::blocking::carry_out;
+use ringlog_metrics::log_writer::LogWriter;
 use ringlog_metrics::loggers;
 use ringlog_shard::buf::keep_freed_heap;
 use ringlog_shard::cgroup::CgroupLimits;

@@ -9,6 +9,7 @@ use ringlog_coordinators::group::{self, CommittedOffsets, OffsetReset};
 use ringlog_metadata::access::AclOperation::Read;
 use ringlog_metadata::access::Resource;
 use ringlog_metrics::audit::{Auditor, Change, ConnectionKey, GroupLines, Outcome};
+use ringlog_metrics::log_writer;
 use ringlog_wire::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -105,25 +106,28 @@ fn audit_resets(
     outcome: Outcome,
 ) {
     let is_routine = !resets.is_empty() && auditor.note_commit(connection, group_id);
-    for OffsetReset { topic, partition, old, new } in resets {
-        let goes_back = old.is_some_and(|old| *new < old);
-        if is_routine && !goes_back {
-            continue;
+    log_writer::together(|| {
+        for OffsetReset { topic, partition, old, new } in resets {
+            let goes_back = old.is_some_and(|old| *new < old);
+            if is_routine && !goes_back {
+                continue;
+            }
+            let kind = if goes_back { GroupLines::Rewinds } else { GroupLines::Others };
+            let text =
+                |offset: &i64| format!("topic={topic} partition={partition} offset={offset}");
+            auditor.record_for_group(
+                group_id,
+                kind,
+                Change {
+                    action: "reset-offset",
+                    resource: &Resource::group(group_id),
+                    old: &old.as_ref().map(text).unwrap_or_default(),
+                    new: &text(new),
+                    outcome,
+                },
+            );
         }
-        let kind = if goes_back { GroupLines::Rewinds } else { GroupLines::Others };
-        let text = |offset: &i64| format!("topic={topic} partition={partition} offset={offset}");
-        auditor.record_for_group(
-            group_id,
-            kind,
-            Change {
-                action: "reset-offset",
-                resource: &Resource::group(group_id),
-                old: &old.as_ref().map(text).unwrap_or_default(),
-                new: &text(new),
-                outcome,
-            },
-        );
-    }
+    });
 }
 
 /// A response in which every partition has the error of its topic.

@@ -408,13 +408,9 @@ fn cut(value: &dyn Display, bytes_max: usize) -> String {
     }
     impl Write for Limited {
         fn write_str(&mut self, piece: &str) -> fmt::Result {
-            for character in piece.chars() {
-                if self.text.len() + character.len_utf8() > self.bytes_max {
-                    return Err(fmt::Error);
-                }
-                self.text.push(character);
-            }
-            Ok(())
+            let fitting = ringlog_wire::text::prefix(piece, self.bytes_max - self.text.len());
+            self.text.push_str(fitting);
+            if fitting.len() == piece.len() { Ok(()) } else { Err(fmt::Error) }
         }
     }
     let mut limited = Limited { text: String::new(), bytes_max };

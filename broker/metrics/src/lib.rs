@@ -5,7 +5,7 @@
 //! | [`counters`], [`histogram`], [`snapshot`] | the figures of a shard |
 //! | [`report`], [`text`] and one module for each subject | the text of `/metrics` |
 //! | [`status`], [`offline`], [`outcomes`], [`refusals`], [`waits`] | the inputs of `/health` |
-//! | [`loggers`], [`limiter`], [`change_log`], [`login_events`] | log levels and log lines |
+//! | [`loggers`], [`log_writer`], [`limiter`], [`change_log`], [`login_events`] | the log |
 //!
 //! Each shard keeps its own counters. On a scrape, the HTTP thread collects a copy from each shard
 //! and renders the copies in Prometheus' format.
@@ -33,6 +33,7 @@ pub mod histogram;
 pub mod internal_errors;
 pub mod limiter;
 pub mod log_dirs;
+pub mod log_writer;
 pub mod loggers;
 pub mod login_events;
 pub mod mirrors;

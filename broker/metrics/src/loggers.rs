@@ -139,6 +139,12 @@ pub struct SingleLines<W>(pub W);
 
 impl<W: Write> Write for SingleLines<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(line) = bytes.strip_suffix(b"\n")
+            && !line.contains(&b'\n')
+            && !line.contains(&b'\r')
+        {
+            return self.0.write_all(bytes).map(|()| bytes.len());
+        }
         let text = String::from_utf8_lossy(bytes);
         let text = text.strip_suffix('\n').unwrap_or(&text);
         let line = text.replace('\n', "\\n").replace('\r', "\\r") + "\n";

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::audit::Auditor;
+use ringlog_metrics::log_writer;
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::{DecodeError, frame, header};
 
@@ -176,14 +177,15 @@ impl AuditedRequest {
         let with_header = response.and_then(|response| response.get(frame::SIZE_BYTES..));
         let parsed = with_header
             .and_then(|bytes| header::parse_response(self.api, self.version, bytes).ok());
-        let _ = describe(&Exchange {
+        let exchange = Exchange {
             auditor: &self.auditor,
             version: self.version,
             request: &self.body,
             response: parsed.map(|(_, body)| body),
             before: &self.before,
             was_repeated: self.was_repeated,
-        });
+        };
+        let _ = log_writer::together(|| describe(&exchange));
     }
 }
 
