@@ -1,5 +1,7 @@
 //! Changes any message field by field. Tests use this to build requests of every API.
 
+use std::borrow::Cow;
+
 use crate::error::ErrorCode;
 use crate::uuid::Uuid;
 
@@ -55,6 +57,12 @@ macro_rules! leaves {
 leaves! {
     bool: Bool, i64: Integer, f64: Float, Uuid: Id, ErrorCode: Error, String: Text, Vec<u8>: Bytes;
     i8, i16, u16, i32
+}
+
+impl Edit for Cow<'static, str> {
+    fn edit(&mut self, version: i16, path: &mut Vec<&'static str>, editor: &mut Editor<'_>) {
+        self.to_mut().edit(version, path, editor);
+    }
 }
 
 impl<T: Edit + Default> Edit for Vec<T> {

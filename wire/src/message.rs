@@ -23,6 +23,8 @@
 //! is written only when it differs from its default, but see [`Wire::IS_ALWAYS_TAGGED`]. `None` is
 //! written as empty in a version that does not allow null.
 
+use std::borrow::Cow;
+
 use crate::codec::{DecodeError, Reader, Result, Writer};
 use crate::error::ErrorCode;
 use crate::uuid::Uuid;
@@ -188,6 +190,19 @@ impl Wire for String {
     #[inline(never)]
     fn decode(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self> {
         Self::decode_or_null(form, input)?.ok_or(DecodeError::Null)
+    }
+}
+
+/// A string that is usually a constant, in a response that has many of them.
+impl Wire for Cow<'static, str> {
+    fn describe(&self) -> Value<'_> {
+        self.as_ref().into()
+    }
+    fn encode(&self, form: FieldEncoding, out: &mut Vec<u8>) {
+        out.put_string(form.flexible, Some(self));
+    }
+    fn decode(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self> {
+        String::decode(form, input).map(Cow::Owned)
     }
 }
 

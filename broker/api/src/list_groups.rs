@@ -37,10 +37,13 @@ fn together(
     responses: impl IntoIterator<Item = Result<ListGroupsResponse, ErrorCode>>,
 ) -> ListGroupsResponse {
     match available(responses) {
-        Ok(lists) => ListGroupsResponse {
-            groups: lists.into_iter().flat_map(|list| list.groups).collect(),
-            ..Default::default()
-        },
+        Ok(lists) => {
+            let mut groups = Vec::with_capacity(lists.iter().map(|list| list.groups.len()).sum());
+            for list in lists {
+                groups.extend(list.groups);
+            }
+            ListGroupsResponse { groups, ..Default::default() }
+        }
         Err(error_code) => ListGroupsResponse { error_code, ..Default::default() },
     }
 }

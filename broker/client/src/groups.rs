@@ -28,6 +28,7 @@ use ringlog_wire::api::streams_group_describe::{
     self, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
 
+use crate::batching::{ByName, NAMES_PER_REQUEST_MAX, Repeat};
 use crate::client::address;
 use crate::error::{Error, ErrorKind, Result, check, only};
 use crate::group::{
@@ -40,12 +41,7 @@ use crate::handle::{Admin, by_topic, name_of};
 const FIND_COORDINATOR: Api = Api { min: 4, ..find_coordinator::API };
 /// The versions that take many groups at once (KIP-709), and give the names of the topics.
 const OFFSET_FETCH: Api = Api { min: 8, max: 9, ..offset_fetch::API };
-/// The most groups that one request names.
-const GROUPS_PER_REQUEST_MAX: usize = 500;
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
-
-/// The result for each group that was asked for.
-type ByGroup<T> = BTreeMap<String, Result<T>>;
 
 /// Described groups. Each is converted only when it is taken, so that its size can be limited.
 type Described = Box<dyn Iterator<Item = (String, Result<GroupDescription>)>>;
@@ -112,7 +108,7 @@ impl Admin {
         response.groups.sort_by(|one, other| one.group_id.cmp(&other.group_id));
         let groups = response.groups.into_iter().map(|it| GroupSummary {
             name: it.group_id,
-            state: it.group_state,
+            state: it.group_state.into(),
             kind: if it.group_type.is_empty() {
                 CLASSIC.into()
             } else {
@@ -130,16 +126,42 @@ impl Admin {
     /// The group does not exist, the user lacks Describe on it, or it has no coordinator.
     pub fn describe_group(&mut self, name: &str) -> Result<GroupDescription> {
         let mut group = self.group_without_lag(name)?;
-        self.add_lag(std::slice::from_mut(&mut group))?;
+        self.add_lag(vec![&mut group])?;
         Ok(group)
+    }
+
+    /// Like [`Admin::describe_group`], for many groups.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub fn describe_groups(&mut self, names: &[String]) -> Result<ByName<GroupDescription>> {
+        let mut groups = self.in_batches(names, Repeat::UntilTimeout, |admin, names| {
+            admin.if_groups_exist(names, |admin| {
+                let mut available = ASSIGNMENTS_BYTES_MAX;
+                admin.read_groups(names, &mut available)
+            })
+        });
+        for (name, group) in &mut groups {
+            // The groups of a request share the room for its response and for its assignments.
+            let lacks_room = match group {
+                Ok(group) => group.lacks_assignments && group.problem.is_some(),
+                Err(error) => error.code == Some(ErrorCode::UnknownServerError),
+            };
+            if lacks_room {
+                *group = self.group_without_lag(name);
+            }
+        }
+        self.add_lag(groups.values_mut().flatten().collect())?;
+        Ok(groups)
     }
 
     /// Describes a group with its members and its committed offsets.
     pub(crate) fn group_without_lag(&mut self, name: &str) -> Result<GroupDescription> {
-        self.expect_groups(name)?;
+        let names = [name.into()];
         self.retrying(|admin| {
             let mut available = ASSIGNMENTS_BYTES_MAX;
-            only(admin.read_groups(&[name.into()], &mut available)?.into_values().collect())?
+            let found = admin.if_groups_exist(&names, |it| it.read_groups(&names, &mut available));
+            only(found?.into_values().collect())?
         })
     }
 
@@ -149,9 +171,9 @@ impl Admin {
     /// # Errors
     /// No broker answers.
     pub fn describe_listed(&mut self, listed: Vec<GroupSummary>) -> Result<Vec<GroupDescription>> {
-        let mut found = ByGroup::new();
+        let mut found = ByName::new();
         let mut available = ASSIGNMENTS_BYTES_MAX;
-        for chunk in listed.chunks(GROUPS_PER_REQUEST_MAX) {
+        for chunk in listed.chunks(NAMES_PER_REQUEST_MAX) {
             let names: Vec<String> = chunk.iter().map(|it| it.name.clone()).collect();
             found.extend(self.read_groups(&names, &mut available)?);
         }
@@ -177,7 +199,7 @@ impl Admin {
             })
         });
         let mut groups: Vec<GroupDescription> = groups.collect();
-        self.add_lag(&mut groups)?;
+        self.add_lag(groups.iter_mut().collect())?;
         Ok(groups)
     }
 
@@ -188,7 +210,7 @@ impl Admin {
     pub fn readers_of(&mut self, topic: &str) -> Result<Vec<ConsumingGroup>> {
         self.topic_metadata(topic, false)?;
         let mut readers = Vec::new();
-        for listed in self.list_groups()?.chunks(GROUPS_PER_REQUEST_MAX) {
+        for listed in self.list_groups()?.chunks(NAMES_PER_REQUEST_MAX) {
             let groups = self.describe_listed(listed.to_vec())?;
             readers.extend(groups.into_iter().filter_map(|group| ConsumingGroup::of(group, topic)));
         }
@@ -200,23 +222,39 @@ impl Admin {
     /// # Errors
     /// The group does not exist or has members, or the user lacks Delete on it.
     pub fn delete_group(&mut self, name: &str) -> Result<()> {
-        self.expect_groups(name)?;
-        let request = DeleteGroupsRequest { groups_names: vec![name.into()] };
-        self.retrying(|admin| {
-            let coordinator = admin.coordinator(name)?;
-            let response: DeleteGroupsResponse =
-                admin.call_at(coordinator, &delete_groups::API, &request)?;
-            let result = only(response.results)?;
-            check_group(name, result.error_code, &result.error_message)
+        only(self.delete_groups(&[name.into()]).into_values().collect())?
+    }
+
+    /// Like [`Admin::delete_group`], for many groups.
+    pub fn delete_groups(&mut self, names: &[String]) -> ByName<()> {
+        self.in_batches(names, Repeat::UntilTimeout, |admin, names| {
+            admin.if_groups_exist(names, |admin| admin.at_coordinators(names, Admin::delete_at))
         })
     }
 
-    /// Fails if the cluster has never had a group. To ask for a coordinator would then create the
-    /// offsets topic.
-    fn expect_groups(&mut self, name: &str) -> Result<()> {
+    fn delete_at(&mut self, coordinator: i32, names: &[String]) -> Result<ByName<()>> {
+        let request = DeleteGroupsRequest { groups_names: names.to_vec() };
+        let response: DeleteGroupsResponse =
+            self.call_at(coordinator, &delete_groups::API, &request)?;
+        let results = response.results.into_iter().map(|result| {
+            let deleted = check_group(&result.group_id, result.error_code, &result.error_message);
+            (result.group_id, deleted)
+        });
+        Ok(results.collect())
+    }
+
+    /// Calls `ask`, unless the cluster has never had a group. To ask for a coordinator would then
+    /// create the offsets topic.
+    fn if_groups_exist<T>(
+        &mut self,
+        names: &[String],
+        ask: impl FnOnce(&mut Admin) -> Result<ByName<T>>,
+    ) -> Result<ByName<T>> {
         match only(self.metadata(Some(&[OFFSETS_TOPIC.into()]))?)?.error_code {
-            ErrorCode::UnknownTopicOrPartition => Err(missing(name)),
-            _ => Ok(()),
+            ErrorCode::UnknownTopicOrPartition => {
+                Ok(names.iter().map(|name| (name.clone(), Err(missing(name)))).collect())
+            }
+            _ => ask(self),
         }
     }
 
@@ -225,7 +263,7 @@ impl Admin {
         only(self.coordinators(&[name.into()])?.into_values().collect())?
     }
 
-    fn coordinators(&mut self, names: &[String]) -> Result<ByGroup<i32>> {
+    fn coordinators(&mut self, names: &[String]) -> Result<ByName<i32>> {
         let coordinator_keys = names.to_vec();
         let request =
             FindCoordinatorRequest { key: String::new(), key_type: KEY_GROUP, coordinator_keys };
@@ -244,8 +282,17 @@ impl Admin {
         &mut self,
         names: &[String],
         available: &mut usize,
-    ) -> Result<ByGroup<GroupDescription>> {
-        let mut groups = ByGroup::new();
+    ) -> Result<ByName<GroupDescription>> {
+        self.at_coordinators(names, |admin, id, names| admin.read_at(id, names, available))
+    }
+
+    /// Calls `ask` with the id of each coordinator, and with its groups among `names`.
+    fn at_coordinators<T>(
+        &mut self,
+        names: &[String],
+        mut ask: impl FnMut(&mut Admin, i32, &[String]) -> Result<ByName<T>>,
+    ) -> Result<ByName<T>> {
+        let mut groups = ByName::new();
         let mut by_coordinator = BTreeMap::<i32, Vec<_>>::new();
         for (name, coordinator) in self.coordinators(names)? {
             match coordinator {
@@ -254,7 +301,7 @@ impl Admin {
             }
         }
         for (id, names) in by_coordinator {
-            match self.read_at(id, &names, available) {
+            match ask(self, id, &names) {
                 Ok(found) => groups.extend(found),
                 Err(error) => groups.extend(names.into_iter().map(|it| (it, Err(error.clone())))),
             }
@@ -267,7 +314,7 @@ impl Admin {
         coordinator: i32,
         names: &[String],
         available: &mut usize,
-    ) -> Result<ByGroup<GroupDescription>> {
+    ) -> Result<ByName<GroupDescription>> {
         let groups = self.members(coordinator, names, available)?;
         let names = |is_share: bool| -> Vec<String> {
             let found = groups.values().flatten().filter(|it| it.is_share() == is_share);
@@ -293,11 +340,11 @@ impl Admin {
         coordinator: i32,
         names: &[String],
         available: &mut usize,
-    ) -> Result<ByGroup<GroupDescription>> {
+    ) -> Result<ByName<GroupDescription>> {
         let is_other_type = |error: &Error| {
             error.kind == ErrorKind::NotFound || error.code == Some(ErrorCode::UnsupportedVersion)
         };
-        let mut all = ByGroup::new();
+        let mut all = ByName::new();
         let mut rest = names.to_vec();
         for describe in DESCRIBES {
             if rest.is_empty() {
@@ -319,9 +366,9 @@ impl Admin {
         &mut self,
         coordinator: i32,
         names: Vec<String>,
-    ) -> Result<ByGroup<GroupProgress>> {
+    ) -> Result<ByName<GroupProgress>> {
         if names.is_empty() {
-            return Ok(ByGroup::new());
+            return Ok(ByName::new());
         }
         let group = |group_id| DescribeShareGroupOffsetsRequestGroup { group_id, topics: None };
         let request =
@@ -336,9 +383,9 @@ impl Admin {
         &mut self,
         coordinator: i32,
         names: &[String],
-    ) -> Result<ByGroup<GroupProgress>> {
+    ) -> Result<ByName<GroupProgress>> {
         if names.is_empty() {
-            return Ok(ByGroup::new());
+            return Ok(ByName::new());
         }
         let group = |name: &String| OffsetFetchRequestGroup {
             group_id: name.clone(),
@@ -363,20 +410,20 @@ impl Admin {
 
     /// Adds the end offsets and the lags. The ends are read after the commits, so that a consumer
     /// that keeps up has no negative lag.
-    fn add_lag(&mut self, groups: &mut [GroupDescription]) -> Result<()> {
+    fn add_lag(&mut self, mut groups: Vec<&mut GroupDescription>) -> Result<()> {
         let key = |it: &GroupPartition| (it.topic.clone(), it.partition);
-        let keys = |groups: &[GroupDescription]| -> BTreeSet<_> {
+        let keys = |groups: &[&mut GroupDescription]| -> BTreeSet<_> {
             groups.iter().flat_map(|it| &it.partitions).map(key).collect()
         };
-        let all = keys(groups);
+        let all = keys(&groups);
         let topics = by_topic(all.iter().map(|key| (&key.0, ()))).map(|(name, _)| name);
         let topics = self.metadata(Some(&topics.collect::<Vec<_>>()))?;
         let counts = topics.iter().filter(|it| it.error_code.is_none());
         let counts = counts.map(|it| (name_of(it), it.partitions.len() as i32)).collect();
-        for group in groups.iter_mut() {
+        for group in &mut groups {
             group.drop_absent_inputs(&counts);
         }
-        let ends = self.offsets(&Vec::from_iter(keys(groups)), LATEST, false);
+        let ends = self.offsets(&Vec::from_iter(keys(&groups)), LATEST, false);
         for group in groups {
             for it in &mut group.partitions {
                 match &ends[&key(it)] {

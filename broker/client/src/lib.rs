@@ -13,6 +13,7 @@
 //! of requests grows with the number of brokers, and not with the partitions or groups.
 #![forbid(unsafe_code)]
 
+mod batching;
 mod client;
 mod cluster;
 mod connection;
@@ -39,6 +40,7 @@ mod trim;
 pub mod view;
 mod words;
 
+pub use self::batching::ByName;
 pub use self::client::{BootstrapServers, BrokerClient};
 pub use self::cluster::{
     BrokerStatus, ClusterStatus, PlanProgress, QuorumStatus, UnhealthyPartition, VoterStatus,

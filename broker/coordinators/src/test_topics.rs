@@ -1,5 +1,6 @@
 //! The topics and group settings that the tests of all coordinators work with.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use ringlog_metadata::group_config::{ShareSettings, StreamsSettings};
@@ -15,6 +16,8 @@ pub struct TestTopics {
     pub racks: Vec<&'static str>,
     pub share: ShareSettings,
     pub streams: StreamsSettings,
+    /// How often the racks were asked for, which a hash does for each partition.
+    pub rack_lookups: Cell<usize>,
     version: i64,
     created_version: i64,
 }
@@ -87,6 +90,7 @@ impl TopicsView for TestTopics {
     }
 
     fn racks(&self, _: Uuid, _: i32) -> Vec<&str> {
+        self.rack_lookups.update(|count| count + 1);
         self.racks.clone()
     }
 

@@ -61,7 +61,7 @@ fn capped(commit: &Commit, report: &PartitionReport) -> Commit {
 
 /// Whether a group of the source may still commit.
 fn has_members(group: &ListedGroup) -> bool {
-    !group.protocol_type.is_empty() && !matches!(group.group_state.as_str(), "Empty" | "Dead")
+    !group.protocol_type.is_empty() && !matches!(&*group.group_state, "Empty" | "Dead")
 }
 
 /// Copies the offsets of one mirror's groups.

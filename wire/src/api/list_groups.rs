@@ -3,6 +3,8 @@
 //! v1: throttle time.  v2: the broker responds before it throttles.  v3: flexible. v4: states
 //! (KIP-518).  v5: types (KIP-848).
 
+use std::borrow::Cow;
+
 use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
@@ -37,8 +39,8 @@ messages! {
         /// The group's protocol type, such as "consumer", or empty if it has none.
         protocol_type: String => 0+;
         /// The name of the group's state.
-        group_state: String => 4+ ignorable;
+        group_state: Cow<'static, str> => 4+ ignorable;
         /// The name of the group's type.
-        group_type: String => 5+ ignorable;
+        group_type: Cow<'static, str> => 5+ ignorable;
     }
 }

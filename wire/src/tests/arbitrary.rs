@@ -69,6 +69,12 @@ impl Arbitrary for String {
     }
 }
 
+impl Arbitrary for std::borrow::Cow<'static, str> {
+    fn arbitrary(form: FieldEncoding, rng: &mut Rng) -> Self {
+        String::arbitrary(form, rng).into()
+    }
+}
+
 impl Arbitrary for Vec<u8> {
     fn arbitrary(_form: FieldEncoding, rng: &mut Rng) -> Vec<u8> {
         (0..rng.usize(..200)).map(|_| rng.u8(..)).collect()

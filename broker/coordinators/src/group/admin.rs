@@ -24,13 +24,10 @@ const DESCRIBE_VERSION_NOT_FOUND: i16 = 6;
 
 impl GroupCoordinator {
     pub(super) fn list(&self, filters: &GroupFilters) -> ListGroupsResponse {
-        let GroupFilters { states, kinds } = filters;
-        let wanted = |set: &BTreeSet<String>, name: &str| {
-            set.is_empty() || set.contains(&name.to_lowercase())
-        };
+        let mut states = NameFilter::new(&filters.states);
+        let mut kinds = NameFilter::new(&filters.kinds);
         let groups = self.groups.iter().filter(|(_, group)| {
-            let any = group.any();
-            wanted(states, any.state_name()) && wanted(kinds, any.kind())
+            kinds.passes(|| group.any().kind()) && states.passes(|| group.any().state_name())
         });
         let groups = groups.map(|(id, group)| group.listed(id)).collect();
         ListGroupsResponse { groups, ..Default::default() }
@@ -154,6 +151,32 @@ impl GroupCoordinator {
         }
         self.decide(tombstones, out);
         OffsetDeleteResponse { topics: told, ..Default::default() }
+    }
+}
+
+/// One filter of ListGroups. Groups have few different states and types, so each is judged once.
+struct NameFilter<'a> {
+    /// The names in lower case. If there are none, all pass.
+    wanted: &'a BTreeSet<String>,
+    verdicts: Vec<(&'static str, bool)>,
+}
+
+impl<'a> NameFilter<'a> {
+    fn new(wanted: &'a BTreeSet<String>) -> Self {
+        NameFilter { wanted, verdicts: Vec::new() }
+    }
+
+    fn passes(&mut self, name: impl FnOnce() -> &'static str) -> bool {
+        if self.wanted.is_empty() {
+            return true;
+        }
+        let name = name();
+        if let Some((_, verdict)) = self.verdicts.iter().find(|(known, _)| *known == name) {
+            return *verdict;
+        }
+        let verdict = self.wanted.contains(&name.to_lowercase());
+        self.verdicts.push((name, verdict));
+        verdict
     }
 }
 

@@ -272,9 +272,7 @@ impl GroupResponse {
             GroupResponse::ConsumerDescribe(told) => told.members.iter().map(consumer_bytes).sum(),
             GroupResponse::Share(told) => told.bytes(),
             GroupResponse::ListGroups(told) => {
-                let texts = told.groups.iter().flat_map(|it| {
-                    [&it.group_id, &it.protocol_type, &it.group_state, &it.group_type]
-                });
+                let texts = told.groups.iter().flat_map(|it| [&it.group_id, &it.protocol_type]);
                 size_of_val(&*told.groups) + texts.map(|it| heap_bytes(it.len())).sum::<usize>()
             }
             _ => 0,

@@ -1,9 +1,11 @@
 //! Expiration of old offsets, of empty groups without offsets, and of deleted topics' offsets.
 //!
 //! The sweep visits groups in id order, a bounded number per step, to limit the size of each batch
-//! and the delay to other requests.
+//! and the delay to other requests. The periodic sweep visits all groups. The one that follows a
+//! deletion visits only the groups that may know the deleted topics.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
@@ -42,11 +44,20 @@ impl DeletedTopics {
     }
 }
 
+/// The groups that a sweep visits.
+#[derive(Debug)]
+enum SweepScope {
+    AllGroups,
+    Groups(BTreeSet<Arc<str>>),
+}
+
 /// The progress of the expiration sweep.
 #[derive(Debug, Default)]
 pub(super) struct ExpirationSweep {
-    /// Whether a sweep is in progress.
-    in_progress: bool,
+    /// The scope of the sweep that is in progress, if there is one.
+    scope: Option<SweepScope>,
+    /// When all groups are to be visited next, in milliseconds.
+    periodic_ms: i64,
     /// The sweep resumes after this group.
     after: Option<Arc<str>>,
     /// The deleted topics whose offsets the current sweep removes, by name.
@@ -64,25 +75,44 @@ impl GroupCoordinator {
         self.timers.set(GroupTimer::Sweep, now_ms);
     }
 
+    /// Sets the timer for the next sweep of all groups.
+    pub(super) fn schedule_sweep(&mut self, now_ms: i64) {
+        let interval_ms = self.config.offsets_retention_check_ms.max(1);
+        self.sweep.periodic_ms = now_ms.saturating_add(interval_ms);
+        self.timers.set(GroupTimer::Sweep, self.sweep.periodic_ms);
+    }
+
+    /// Takes the deleted topics that wait, and chooses the groups to visit.
+    fn begin_sweep(&mut self, now_ms: i64) -> SweepScope {
+        self.sweep.topics.clear();
+        for (position, topic) in std::mem::take(&mut self.sweep.topics_next) {
+            let deleted = self.sweep.topics.entry(topic.name).or_default();
+            deleted.ids.push(topic.id);
+            deleted.position = position;
+        }
+        if now_ms >= self.sweep.periodic_ms {
+            return SweepScope::AllGroups;
+        }
+        let readers = self.sweep.topics.keys().flat_map(|topic| self.offsets.readers_of(topic));
+        let affected = readers.chain(self.offsets.open_groups()).chain(&self.share_groups);
+        SweepScope::Groups(affected.cloned().collect())
+    }
+
     /// Runs the next step of the sweep.
     pub(super) fn sweep(&mut self, context: EventContext<'_>, out: &mut GroupOutput) {
         let now_ms = context.now_ms;
-        if !self.sweep.in_progress {
-            self.sweep.in_progress = true;
-            self.sweep.topics.clear();
-            for (position, topic) in std::mem::take(&mut self.sweep.topics_next) {
-                let deleted = self.sweep.topics.entry(topic.name).or_default();
-                deleted.ids.push(topic.id);
-                deleted.position = position;
-            }
-        }
+        let scope = self.sweep.scope.take().unwrap_or_else(|| self.begin_sweep(now_ms));
         let after = self.sweep.after.take();
-        let from = match after.clone() {
-            Some(after) => (std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded),
-            None => (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded),
+        let rest = (after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let ids: Vec<Arc<str>> = match &scope {
+            SweepScope::AllGroups => {
+                let ids = self.groups.range::<str, _>(rest).map(|(id, _)| id);
+                ids.take(GROUPS_PER_STEP).cloned().collect()
+            }
+            SweepScope::Groups(ids) => {
+                ids.range::<str, _>(rest).take(GROUPS_PER_STEP).cloned().collect()
+            }
         };
-        let ids = self.groups.range::<Arc<str>, _>(from).map(|(id, _)| id.clone());
-        let ids: Vec<Arc<str>> = ids.take(GROUPS_PER_STEP).collect();
         let mut more = ids.len() == GROUPS_PER_STEP;
         let available = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut bytes: usize = out.records.iter().map(records::bytes).sum();
@@ -112,12 +142,15 @@ impl GroupCoordinator {
         }
         self.decide(tombstones, out);
         if more {
+            self.sweep.scope = Some(scope);
             self.sweep.after = last.or(after);
             return self.timers.set(GroupTimer::Sweep, now_ms);
         }
-        self.sweep.in_progress = false;
-        let again_ms = self.config.offsets_retention_check_ms.max(1);
-        let due_ms = if self.sweep.topics_next.is_empty() { now_ms + again_ms } else { now_ms };
+        if matches!(scope, SweepScope::AllGroups) {
+            self.schedule_sweep(now_ms);
+        }
+        let due_ms =
+            if self.sweep.topics_next.is_empty() { self.sweep.periodic_ms } else { now_ms };
         self.timers.set(GroupTimer::Sweep, due_ms);
     }
 

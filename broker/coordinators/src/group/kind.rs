@@ -58,8 +58,8 @@ impl Group {
         ListedGroup {
             group_id: id.to_owned(),
             protocol_type: any.protocol_type().to_owned(),
-            group_state: any.state_name().to_owned(),
-            group_type: any.kind().to_owned(),
+            group_state: any.state_name().into(),
+            group_type: any.kind().into(),
         }
     }
 }

@@ -15,7 +15,9 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::consumer_group_heartbeat::EPOCH_JOIN;
 
 use super::any::OffsetCommitter;
+use super::counts::NameCounts;
 use super::deadlines::{MemberDeadlines, MemberTimerKind};
+use super::hash;
 use super::records::ModernGroupKind;
 use super::rules::GroupError;
 use crate::TopicsView;
@@ -125,6 +127,20 @@ impl<P: GroupProtocol> ModernGroup<P> {
     /// Whether no topic has changed since the group was last compared with the topics.
     pub fn is_compared(&self, topics: &dyn TopicsView) -> bool {
         self.compared_version == Some(topics.version())
+    }
+
+    /// The metadata hash of the sorted topics `names`, in a group that subscribes to `current`. The
+    /// hash covers every partition, so it is computed only if it can have changed.
+    pub fn topics_hash<'a>(
+        &self,
+        current: &NameCounts,
+        names: impl Iterator<Item = &'a str> + Clone,
+        view: &dyn TopicsView,
+    ) -> i64 {
+        if self.is_compared(view) && current.names().eq(names.clone()) {
+            return self.metadata_hash;
+        }
+        hash::of_existing(names, view)
     }
 
     /// Whether the assignment interval has not yet passed since the target was computed.

@@ -53,7 +53,7 @@ mod timers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use any::ClientInfo;
@@ -97,6 +97,8 @@ struct EventContext<'a> {
 pub struct GroupCoordinator {
     config: GroupConfig,
     groups: BTreeMap<Arc<str>, Group>,
+    /// The ids of the share groups, which know topics without having offsets in them.
+    share_groups: BTreeSet<Arc<str>>,
     /// Counts the groups and their offsets.
     meter: MemoryMeter,
     offsets: OffsetStore,
@@ -114,6 +116,7 @@ impl GroupCoordinator {
         GroupCoordinator {
             config,
             groups: BTreeMap::new(),
+            share_groups: BTreeSet::new(),
             meter: MemoryMeter::new(internal_topics::CoordinatorKind::Groups, memory),
             offsets: OffsetStore::default(),
             timers: GroupTimers::default(),
@@ -162,8 +165,7 @@ impl GroupCoordinator {
         }
         self.position += out.records.len() as i64;
         self.meter.loaded();
-        let due_ms = now_ms.saturating_add(self.config.offsets_retention_check_ms.max(1));
-        self.timers.set(GroupTimer::Sweep, due_ms);
+        self.schedule_sweep(now_ms);
         out
     }
 
@@ -309,6 +311,7 @@ impl GroupCoordinator {
     /// Drops all groups and returns their pending requests, which the caller must answer.
     pub fn unload(&mut self) -> Vec<RequestTicket> {
         let groups = std::mem::take(&mut self.groups);
+        self.share_groups.clear();
         self.offsets = OffsetStore::default();
         self.meter.clear();
         let timers = &mut self.timers;
@@ -488,6 +491,9 @@ impl GroupCoordinator {
 
     fn insert(&mut self, id: Arc<str>, group: Group) {
         self.meter.insert(&id, group.any().bytes());
+        if let Group::Share(_) = group {
+            self.share_groups.insert(id.clone());
+        }
         let before = self.groups.insert(id, group);
         assert!(before.is_none(), "a group is there once");
     }
@@ -495,6 +501,7 @@ impl GroupCoordinator {
     /// Removes a group, but not its offsets. The group must have no pending requests.
     fn remove_group(&mut self, id: &str) {
         let Some(group) = self.groups.remove(id) else { return };
+        self.share_groups.remove(id);
         self.meter.remove(id, group.any().bytes());
         let waiting = match &group {
             Group::Classic(group) => group.end(&mut self.timers),

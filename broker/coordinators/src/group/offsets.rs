@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - `open` has exactly the partitions and producers of `pending`.
+//! - `readers` has exactly the topics and groups of `committed`.
 //! - No nested map is empty.
 //! - Between a transactional and a plain commit, the one later in the log wins, regardless of when
 //!   the marker arrives. A compacted log gives the same result.
@@ -20,6 +21,8 @@ use crate::memory::{MemoryMeter, heap_bytes, name_bytes, tree_entry_bytes};
 /// its id.
 const GROUP_BYTES: usize = tree_entry_bytes::<(Arc<str>, ByPartition<CommittedOffset>)>()
     + tree_entry_bytes::<(Arc<str>, GroupCounts)>();
+/// The bytes of a group's entry among the readers of a topic. The names are shared.
+const READER_BYTES: usize = tree_entry_bytes::<(Arc<str>, Arc<str>)>();
 /// The bytes of the set of producers that have an open offset for one partition.
 const PRODUCERS_BYTES: usize = 112;
 
@@ -67,6 +70,8 @@ type ByGroup<T> = SmallMap<Arc<str>, ByPartition<T>>;
 #[derive(Debug, Default)]
 pub(crate) struct OffsetStore {
     committed: ByGroup<CommittedOffset>,
+    /// Each topic with each group that has committed an offset in it.
+    readers: BTreeSet<(Arc<str>, Arc<str>)>,
     pending: BTreeMap<i64, ByGroup<CommittedOffset>>,
     open: ByGroup<BTreeSet<i64>>,
     tally: OffsetCounts,
@@ -132,29 +137,40 @@ fn get_mut<'a, T>(map: &'a mut ByGroup<T>, key: OffsetKey<'_>) -> Option<&'a mut
     map.get_mut(key.group)?.get_mut(key.topic)?.get_mut(&key.partition)
 }
 
+/// The bytes that a group needs for a topic, apart from its partitions.
+fn topic_bytes(topic: &str) -> usize {
+    name_bytes(topic) + READER_BYTES
+}
+
 /// The bytes of the maps that lead to `key`.
 fn path_bytes<T>(map: &ByGroup<T>, key: OffsetKey<'_>) -> usize {
     let Some(topics) = map.get(key.group) else { return 0 };
-    let of_topic = topics.get(key.topic).map_or(0, |it| name_bytes(key.topic) + it.bytes());
+    let of_topic = topics.get(key.topic).map_or(0, |it| topic_bytes(key.topic) + it.bytes());
     GROUP_BYTES + topics.bytes() + of_topic
 }
 
-/// Inserts a value and adds its size to the memory count.
+/// Inserts a value and adds its size to the memory count. Returns the topic's name if the group had
+/// no value in that topic before.
 fn put<T: HeapSize>(
     map: &mut ByGroup<T>,
     key: OffsetKey<'_>,
     value: T,
     tally: &mut OffsetCounts,
     meter: &mut MemoryMeter,
-) {
+) -> Option<Arc<str>> {
     let bytes = value.bytes();
     if let Some(known) = get_mut(map, key) {
-        return tally.resize(key.group, std::mem::replace(known, value).bytes(), bytes, meter);
+        tally.resize(key.group, std::mem::replace(known, value).bytes(), bytes, meter);
+        return None;
     }
     let before = path_bytes(map, key);
     let topics = map.get_or_default(&**key.group, || key.group.clone());
-    topics.get_or_default(key.topic, || key.topic.into()).insert(key.partition, value);
+    let mut new_topic: Option<Arc<str>> = None;
+    let partitions =
+        topics.get_or_default(key.topic, || new_topic.insert(Arc::from(key.topic)).clone());
+    partitions.insert(key.partition, value);
     tally.resize(key.group, before, path_bytes(map, key) + bytes, meter);
+    new_topic
 }
 
 /// Removes a value and subtracts its size from the memory count.
@@ -186,7 +202,7 @@ fn weigh<T: HeapSize>(map: &ByGroup<T>) -> usize {
         bytes += GROUP_BYTES + topics.bytes();
         for (topic, partitions) in topics {
             assert!(!partitions.is_empty(), "a topic without partitions");
-            bytes += name_bytes(topic) + partitions.bytes();
+            bytes += topic_bytes(topic) + partitions.bytes();
             bytes += partitions.values().map(HeapSize::bytes).sum::<usize>();
         }
     }
@@ -210,6 +226,17 @@ impl OffsetStore {
         first: &str,
     ) -> impl Iterator<Item = (&Arc<str>, &ByPartition<CommittedOffset>)> + use<'_> {
         self.committed.iter_from(Bound::Included(first))
+    }
+
+    /// The groups that have committed an offset in `topic`.
+    pub fn readers_of(&self, topic: &str) -> impl Iterator<Item = &Arc<str>> {
+        let later = self.readers.range((Arc::from(topic), Arc::default())..);
+        later.take_while(move |(name, _)| **name == *topic).map(|(_, group)| group)
+    }
+
+    /// The groups that have offsets in open transactions.
+    pub fn open_groups(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.open.keys()
     }
 
     /// True when a transaction that is open has an offset for the partition.
@@ -268,13 +295,18 @@ impl OffsetStore {
     ) {
         let key = OffsetKey { group, topic, partition };
         let Some(producer_id) = producer_id else {
-            return put(&mut self.committed, key, value, &mut self.tally, meter);
+            if let Some(topic) = put(&mut self.committed, key, value, &mut self.tally, meter) {
+                self.readers.insert((topic, group.clone()));
+            }
+            return;
         };
         match get_mut(&mut self.open, key) {
             Some(producers) => {
                 producers.insert(producer_id);
             }
-            None => put(&mut self.open, key, BTreeSet::from([producer_id]), &mut self.tally, meter),
+            None => {
+                put(&mut self.open, key, BTreeSet::from([producer_id]), &mut self.tally, meter);
+            }
         }
         put(self.pending.entry(producer_id).or_default(), key, value, &mut self.tally, meter);
     }
@@ -283,6 +315,9 @@ impl OffsetStore {
     pub fn forget(&mut self, group: &str, topic: &str, partition: i32, meter: &mut MemoryMeter) {
         let key = OffsetKey { group: &group.into(), topic, partition };
         take(&mut self.committed, key, &mut self.tally, meter);
+        if self.of_group(group).is_none_or(|topics| topics.get(topic).is_none()) {
+            self.readers.remove(&(topic.into(), key.group.clone()));
+        }
         let producers = take(&mut self.open, key, &mut self.tally, meter);
         for producer_id in producers.into_iter().flatten() {
             let Some(groups) = self.pending.get_mut(&producer_id) else { continue };
@@ -349,6 +384,11 @@ impl OffsetStore {
                 }
             }
         }
+        let mut readers = BTreeSet::new();
+        for (group, topics) in &self.committed {
+            readers.extend(topics.keys().map(|topic| (topic.clone(), group.clone())));
+        }
+        assert_eq!(readers, self.readers, "each topic knows its groups");
         assert_eq!(open, self.open, "what is pending is open");
         assert_eq!(bytes, self.bytes(), "bytes are counted");
     }

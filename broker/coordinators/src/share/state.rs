@@ -10,15 +10,16 @@ use ringlog_wire::{ErrorCode, Uuid};
 /// The start offset of a share partition from which nobody has fetched yet.
 pub const NO_START_OFFSET: i64 = -1;
 
-/// Names a share partition: one partition of a topic, as one group sees it.
+/// Names a share partition: one partition of a topic, as one group sees it. Keys are ordered by
+/// their topic first, so that those of a deleted topic are neighbours.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShareKey {
-    /// The group id.
-    pub group: Arc<str>,
     /// The topic's id.
     pub topic: Uuid,
     /// The partition index.
     pub partition: i32,
+    /// The group id.
+    pub group: Arc<str>,
 }
 
 /// The form `GROUP:TOPIC_ID:PARTITION`, whose hash selects the share coordinator.

@@ -9,7 +9,8 @@ use ringlog_wire::api::join_group::{
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::member::protocols_bytes;
-use super::{ClassicContext, ClassicGroup, ClassicGroupMember, ClassicGroupState, subscription};
+use super::{ClassicContext, ClassicGroup, ClassicGroupMember, ClassicGroupState};
+use super::{pending_bytes, subscription};
 use crate::RequestTicket;
 use crate::group::any::ClientInfo;
 use crate::group::config::{GroupConfig, MEMBER_ID_BYTES_MAX};
@@ -125,7 +126,10 @@ impl ClassicGroup {
                 let due_ms = context.now_ms + i64::from(join.request.session_timeout_ms.max(1));
                 context.timers.set(GroupTimer::Member(self.id.clone(), new_id.clone()), due_ms);
                 context.join_error(join.to, &new_id, ErrorCode::MemberIdRequired);
-                self.pending_joins.insert(new_id);
+                let bytes = pending_bytes(&new_id);
+                if self.pending_joins.insert(new_id) {
+                    self.collections_bytes += bytes;
+                }
             }
         }
     }
@@ -276,7 +280,10 @@ impl ClassicGroup {
         }
         self.joining += usize::from(member.join.is_some());
         add_support(&mut self.supported, &member.protocols);
-        self.pending_joins.remove(&member.id);
+        if self.pending_joins.remove(&member.id) {
+            self.collections_bytes -= pending_bytes(&member.id);
+        }
+        self.collections_bytes += member.bytes();
         let before = self.members.insert(member.id.clone(), member);
         assert!(before.is_none(), "a member comes in once");
     }
@@ -293,6 +300,8 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(id) else { unreachable!("only members update") };
         let old_ticket = member.join.replace(to);
         let old_protocols = std::mem::replace(&mut member.protocols, request.protocols);
+        self.collections_bytes += protocols_bytes(&member.protocols);
+        self.collections_bytes -= protocols_bytes(&old_protocols);
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
         member.session_timeout_ms = request.session_timeout_ms;
         remove_support(&mut self.supported, &old_protocols);
@@ -306,10 +315,12 @@ impl ClassicGroup {
     /// Removes a member or a pending member id, and fails its pending requests with `error`.
     pub(super) fn remove(&mut self, context: &mut ClassicContext, id: &str, error: ErrorCode) {
         if let Some(pending) = self.pending_joins.take(id) {
+            self.collections_bytes -= pending_bytes(&pending);
             context.timers.cancel(GroupTimer::Member(self.id.clone(), pending));
         }
         self.pending_syncs.remove(id);
         let Some(member) = self.members.remove(id) else { return };
+        self.collections_bytes -= member.bytes();
         context.timers.cancel(GroupTimer::Member(self.id.clone(), member.id));
         remove_support(&mut self.supported, &member.protocols);
         if let Some(instance_id) = &member.instance_id {

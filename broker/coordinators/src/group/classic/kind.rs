@@ -70,7 +70,7 @@ impl ClassicGroup {
         classic.state = ClassicGroupState::Stable;
         classic.protocol_name = protocol_name;
         classic.generation = generation;
-        classic.subscribed = classic.read_subscriptions();
+        classic.update_subscriptions();
         classic
     }
 

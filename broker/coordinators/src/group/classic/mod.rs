@@ -14,6 +14,7 @@
 //! - `joining` is the number of members with a pending JoinGroup. `instances` maps the instance id
 //!   of each static member to its member id.
 //! - The members have at least one protocol in common; `supported` counts them by protocol.
+//! - `collections_bytes` is the memory of the members, the pending ids and the subscribed topics.
 //! - The leader is a member. A group without members has no leader.
 //! - A group is written to the log when it becomes Stable or Empty, and when a static member of a
 //!   Stable group is replaced. A Stable or Empty group therefore survives a restart unchanged.
@@ -53,6 +54,10 @@ const NODES_BYTES: usize = 3_072;
 const NAME_OVERHEAD: usize = 128;
 /// The memory overhead in bytes of a pending member id with its timer, excluding the id itself.
 const PENDING_OVERHEAD: usize = 384;
+
+fn pending_bytes(id: &str) -> usize {
+    PENDING_OVERHEAD + id.len()
+}
 
 /// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +143,8 @@ pub(crate) struct ClassicGroup {
     supported: BTreeMap<String, usize>,
     /// The topics that the members subscribe to, or `None` if their metadata does not tell.
     subscribed: Option<BTreeSet<String>>,
+    /// Every request asks for the group's size, so it is kept up to date and not summed.
+    collections_bytes: usize,
     /// Whether the group was empty when the current rebalance began.
     from_empty: bool,
     newcomers: bool,
@@ -162,6 +169,7 @@ impl ClassicGroup {
             joining: 0,
             supported: BTreeMap::new(),
             subscribed: None,
+            collections_bytes: 0,
             from_empty: false,
             newcomers: false,
             initial_wait: None,
@@ -291,16 +299,26 @@ impl ClassicGroup {
 
     /// The approximate memory use of the group, in bytes.
     pub fn bytes(&self) -> usize {
-        let pending = self.pending_joins.iter().map(|id| PENDING_OVERHEAD + id.len());
-        let subscribed = self.subscribed.iter().flatten().map(|name| NAME_OVERHEAD + name.len());
         let protocol = self.protocol_type.iter().chain(&self.protocol_name);
         let nodes = if self.members.is_empty() { 0 } else { NODES_BYTES };
         empty_bytes::<ClassicGroup>(&self.id)
             + nodes
             + protocol.map(|name| heap_bytes(name.len())).sum::<usize>()
-            + self.members().map(ClassicGroupMember::bytes).sum::<usize>()
-            + pending.sum::<usize>()
-            + subscribed.sum::<usize>()
+            + self.collections_bytes
+    }
+
+    /// Sums what `collections_bytes` counts. It is for the steps that visit all members anyway.
+    fn weigh_collections(&self) -> usize {
+        let members = self.members().map(ClassicGroupMember::bytes);
+        let pending = self.pending_joins.iter().map(|id| pending_bytes(id));
+        let subscribed = self.subscribed.iter().flatten().map(|name| NAME_OVERHEAD + name.len());
+        members.chain(pending).chain(subscribed).sum()
+    }
+
+    /// Asserts that the group's size is counted correctly.
+    #[cfg(test)]
+    pub fn check_size(&self) {
+        assert_eq!(self.collections_bytes, self.weigh_collections(), "bytes are counted");
     }
 
     /// Frees what former members have left behind.

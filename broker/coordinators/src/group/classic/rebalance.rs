@@ -1,6 +1,6 @@
 //! Rebalancing: how a classic group moves to its next generation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ringlog_wire::ErrorCode;
 
@@ -39,9 +39,7 @@ impl ClassicGroup {
             "a rebalance is prepared once"
         );
         if self.state == ClassicGroupState::CompletingRebalance {
-            for member in self.members.values_mut() {
-                member.assignment = Vec::new();
-            }
+            self.set_assignments(HashMap::new());
             self.respond_to_syncs(context, ErrorCode::RebalanceInProgress);
         }
         self.pending_syncs.clear();
@@ -146,7 +144,20 @@ impl ClassicGroup {
             self.protocol_name = Some(self.select_protocol());
             self.enter(ClassicGroupState::CompletingRebalance, now_ms);
         }
+        self.update_subscriptions();
+    }
+
+    /// Gives each member its part, or no assignment.
+    pub(super) fn set_assignments(&mut self, mut parts: HashMap<String, Vec<u8>>) {
+        for member in self.members.values_mut() {
+            member.assignment = parts.remove(&*member.id).unwrap_or_default();
+        }
+        self.collections_bytes = self.weigh_collections();
+    }
+
+    pub(super) fn update_subscriptions(&mut self) {
         self.subscribed = self.read_subscriptions();
+        self.collections_bytes = self.weigh_collections();
     }
 
     /// The protocol that most members prefer, among the protocols that all members support. Kafka
@@ -166,7 +177,7 @@ impl ClassicGroup {
 
     /// The union of the members' subscribed topics. Returns `None` if the protocol type is not
     /// "consumer", a subscription cannot be parsed, or the names exceed [`SUBSCRIBED_BYTES_MAX`].
-    pub(super) fn read_subscriptions(&self) -> Option<BTreeSet<String>> {
+    fn read_subscriptions(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;
         }

@@ -61,7 +61,7 @@ impl ClassicGroup {
             Some(id) => Some(Arc::from(id)),
             None => group.members.keys().next().cloned(),
         };
-        group.subscribed = group.read_subscriptions();
+        group.update_subscriptions();
         group
     }
 

@@ -99,8 +99,10 @@ impl ClassicGroup {
         if let Some(instance_id) = &member.instance_id {
             self.instances.insert(instance_id.clone(), new_id.clone());
         }
+        self.collections_bytes -= member.bytes();
         member.id = new_id.clone();
         member.is_new = false;
+        self.collections_bytes += member.bytes();
         self.members.insert(new_id.clone(), member);
     }
 

@@ -99,11 +99,7 @@ impl ClassicGroup {
         has_capacity: bool,
     ) -> Option<RefusalReason> {
         let parts = request.assignments.into_iter();
-        let mut parts: HashMap<String, Vec<u8>> =
-            parts.map(|part| (part.member_id, part.assignment)).collect();
-        for member in self.members.values_mut() {
-            member.assignment = parts.remove(&*member.id).unwrap_or_default();
-        }
+        self.set_assignments(parts.map(|part| (part.member_id, part.assignment)).collect());
         let before = self.state;
         let before_ms = self.state_since_ms;
         self.enter(ClassicGroupState::Stable, context.now_ms);
@@ -117,9 +113,7 @@ impl ClassicGroup {
         // As after a failed write in Kafka, all members get an error and rejoin.
         self.state = before;
         self.state_since_ms = before_ms;
-        for member in self.members.values_mut() {
-            member.assignment = Vec::new();
-        }
+        self.set_assignments(HashMap::new());
         let error =
             if fits { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::UnknownServerError };
         self.respond_to_syncs(context, error);

@@ -42,6 +42,7 @@ impl ConsumerGroup {
         self.write_epoch(at, &after, true, &mut records);
         rules::check_batch(&records, at.config.batch_bytes_max)?;
         self.apply(&records);
+        self.compared_version = Some(at.topics.version());
         Ok(GroupOutcome { records, response: (), downgrade: None })
     }
 

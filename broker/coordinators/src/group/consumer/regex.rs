@@ -10,6 +10,9 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
+use std::cell::RefCell;
+use std::sync::Arc;
+
 use ringlog_wire::text::{after, prefix};
 
 use ::regex::bytes::{Regex, RegexBuilder};
@@ -69,7 +72,8 @@ pub enum RegexError {
 /// A compiled expression.
 #[derive(Clone, Debug)]
 pub struct CompiledRegex {
-    regex: Regex,
+    /// A clone of the `Regex` itself would have to build its DFA again.
+    regex: Arc<Regex>,
     states: usize,
 }
 
@@ -90,6 +94,17 @@ impl CompiledRegex {
 /// # Errors
 /// The pattern is too long, invalid or unsupported, or its compiled form is too large.
 pub fn compile(pattern: &str) -> Result<CompiledRegex, RegexError> {
+    thread_local! {
+        /// A subscription is checked, and then resolved in the next step.
+        static LAST: RefCell<Option<(String, CompiledRegex)>> = const { RefCell::new(None) };
+    }
+    LAST.with_borrow_mut(|last| match last {
+        Some((known, regex)) if known == pattern => Ok(regex.clone()),
+        _ => Ok(last.insert((pattern.into(), build(pattern)?)).1.clone()),
+    })
+}
+
+fn build(pattern: &str) -> Result<CompiledRegex, RegexError> {
     if pattern.len() > REGEX_BYTES_MAX {
         return Err(RegexError::TooLong);
     }
@@ -101,7 +116,12 @@ pub fn compile(pattern: &str) -> Result<CompiledRegex, RegexError> {
         builder.unicode(!ignores_case);
         builder.octal(true).size_limit(program_bytes).dfa_size_limit(DFA_BYTES_MAX);
         match builder.build() {
-            Ok(regex) => return Ok(CompiledRegex { regex, states: program_bytes / STATE_BYTES }),
+            Ok(regex) => {
+                return Ok(CompiledRegex {
+                    regex: regex.into(),
+                    states: program_bytes / STATE_BYTES,
+                });
+            }
             Err(::regex::Error::CompiledTooBig(_)) => {}
             Err(error) => {
                 // The last line describes the error. The earlier lines only show its position.

@@ -11,7 +11,6 @@ use super::{ConsumerGroup, records};
 use crate::TopicsView;
 use crate::group::assignor::{Assignor, GroupSpec, MemberSpec, Partitions};
 use crate::group::counts::NameCounts;
-use crate::group::hash;
 use crate::group::membership::GroupMember;
 
 /// A member's state before and after a change.
@@ -59,7 +58,7 @@ impl ConsumerGroup {
         bump: bool,
         records: &mut Vec<GroupRecord>,
     ) -> i32 {
-        let hash = hash::of_existing(topics.names(), at.topics);
+        let hash = self.topics_hash(&self.own.topics, topics.names(), at.topics);
         if !bump && hash == self.metadata_hash {
             return self.epoch;
         }

@@ -16,7 +16,7 @@ use super::{CurrentAssignment, MemberMetadata, ShareGroup, ShareGroupMember, rec
 use crate::TopicsView;
 use crate::group::assignor::Partitions;
 use crate::group::membership::GroupMember;
-use crate::group::{ClientInfo, EventContext, GroupError, GroupRecord, hash, rules};
+use crate::group::{ClientInfo, EventContext, GroupError, GroupRecord, rules};
 use crate::share::state::{NO_START_OFFSET, StateRequest};
 
 /// A change to a group that is decided, but not yet applied.
@@ -171,12 +171,8 @@ impl ShareGroup {
         subscribers.names().filter(|name| leaving(name) < subscribers.of(name)).collect()
     }
 
-    /// The metadata hash of these topics. It is computed only if it can have changed.
     fn hash(&self, names: &BTreeSet<&str>, view: &dyn TopicsView) -> i64 {
-        if self.is_compared(view) && self.own.subscribers.names().eq(names.iter().copied()) {
-            return self.metadata_hash;
-        }
-        hash::of_existing(names.iter().copied(), view)
+        self.topics_hash(&self.own.subscribers, names.iter().copied(), view)
     }
 
     fn assignable<'a>(&self, names: &BTreeSet<&'a str>, view: &dyn TopicsView) -> Assignable<'a> {

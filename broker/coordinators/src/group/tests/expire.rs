@@ -202,3 +202,19 @@ fn a_topic_does_not_inherit_offsets_when_the_coordinator_missed_the_deletion() {
     bench.restart();
     assert_eq!(bench.fetch("a", &[0], true), [(-1, NONE)]);
 }
+
+#[test]
+fn a_deletion_visits_only_the_topics_readers_and_does_not_put_off_the_periodic_sweep() {
+    let mut bench = Bench::new();
+    // Any visit would remove this offset.
+    let expired = OffsetCommitRequest { retention_time_ms: 1, ..commits("b", &[(0, 7)]) };
+    bench.commit(4, expired);
+    bench.commit(8, OffsetCommitRequest { group_id: "reader".into(), ..commits("a", &[(0, 7)]) });
+    bench.pass(CHECK - 10);
+    let id = bench.topics.delete("a");
+    bench.step(GroupEvent::TopicsDeleted(vec![DeletedTopic { name: "a".to_owned(), id }]));
+    bench.pass(1);
+    assert_eq!(Vec::from_iter(bench.groups.groups.keys().map(|id| &**id)), ["g"]);
+    bench.pass(10);
+    assert!(bench.groups.groups.is_empty());
+}

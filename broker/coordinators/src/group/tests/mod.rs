@@ -210,6 +210,12 @@ impl Bench {
     /// Checks the invariants that must hold between any two steps.
     pub fn check(&self) {
         self.groups.offsets.check();
+        for (id, group) in &self.groups.groups {
+            if let Group::Classic(group) = group {
+                group.check_size();
+            }
+            assert_eq!(self.groups.share_groups.contains(id), matches!(group, Group::Share(_)));
+        }
         let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
         assert_eq!(bytes + self.groups.offsets.bytes(), self.groups.bytes(), "groups are weighed");
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::records::share::ShareRecord;
@@ -344,26 +345,12 @@ impl ShareCoordinator {
     /// Deletes the share partitions of these topics, and returns their tombstones. If there are too
     /// many for one batch, the next round of cold snapshots deletes the rest.
     pub fn topics_deleted(&mut self, topics: &[Uuid]) -> Vec<ShareRecord> {
-        let (keys, _) = self.page(|key, _| topics.contains(&key.topic));
+        let states = topics.iter().flat_map(|&topic| {
+            let first = ShareKey { topic, partition: i32::MIN, group: Arc::default() };
+            self.states.range(first..).take_while(move |(key, _)| key.topic == topic)
+        });
+        let (keys, _) = page(states);
         keys.iter().filter_map(|key| self.remove(key)).collect()
-    }
-
-    /// The first keys that `is_wanted` accepts and whose records fit into one batch. Also says
-    /// whether these are all.
-    fn page(
-        &self,
-        is_wanted: impl Fn(&ShareKey, &StoredShareState) -> bool,
-    ) -> (Vec<ShareKey>, bool) {
-        let mut keys = Vec::new();
-        let mut bytes = 0;
-        for (key, stored) in self.states.iter().filter(|(key, it)| is_wanted(key, it)) {
-            bytes += weight(key, stored.batches.len());
-            if bytes > UPKEEP_BYTES && !keys.is_empty() {
-                return (keys, false);
-            }
-            keys.push(key.clone());
-        }
-        (keys, true)
     }
 
     /// When [`ShareCoordinator::timer`] has something to do, on the steady clock, in milliseconds.
@@ -394,9 +381,9 @@ impl ShareCoordinator {
     fn snapshot_cold(&mut self, env: ShareCoordinatorContext<'_>) -> Vec<ShareRecord> {
         let has_garbage = env.end_offset - self.first_needed(env) > self.states.len() as i64;
         let is_gone = |key: &ShareKey| env.topics.with_id(key.topic).is_none();
-        let (keys, is_all) = self.page(|key, stored| {
+        let (keys, is_all) = page(self.states.iter().filter(|(key, stored)| {
             is_gone(key) || (has_garbage && stored.snapshot_offset < self.cold_below)
-        });
+        }));
         let mut records = Vec::new();
         for (offset, key) in (env.end_offset..).zip(&keys) {
             records.extend(if is_gone(key) {
@@ -413,4 +400,20 @@ impl ShareCoordinator {
         }
         records
     }
+}
+
+/// The keys of the first states whose records fit into one batch. Also says whether these are all.
+fn page<'a>(
+    states: impl Iterator<Item = (&'a ShareKey, &'a StoredShareState)>,
+) -> (Vec<ShareKey>, bool) {
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    for (key, stored) in states {
+        bytes += weight(key, stored.batches.len());
+        if bytes > UPKEEP_BYTES && !keys.is_empty() {
+            return (keys, false);
+        }
+        keys.push(key.clone());
+    }
+    (keys, true)
 }

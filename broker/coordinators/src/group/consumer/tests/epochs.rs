@@ -4,6 +4,7 @@
 
 use super::*;
 use crate::group::consumer::MemberState;
+use crate::group::hash;
 
 /// Returns the partitions of `topic` that are currently assigned to `member`.
 fn has(fixture: &Fixture, member: &str, topic: &str) -> Vec<i32> {
@@ -263,4 +264,25 @@ fn rule_75_all_partitions_of_a_member_share_its_id() {
     assert!(owners.iter().all(|id| std::sync::Arc::ptr_eq(id, owners[0])));
     let bytes = fixture.group.bytes() - before;
     assert!((2_000 * 40..2_000 * 100).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn the_topics_are_hashed_only_when_they_or_their_names_have_changed() {
+    let mut fixture = Fixture::new();
+    let hashed = |fixture: &mut Fixture, request| {
+        fixture.good(&request);
+        let partitions = fixture.world.rack_lookups.take();
+        let expected = hash::of_existing(fixture.group.own.topics.names(), &fixture.world);
+        fixture.world.rack_lookups.take();
+        assert_eq!(fixture.group.metadata_hash, expected);
+        partitions
+    };
+    assert_eq!(hashed(&mut fixture, join("m", &["a"])), 4);
+    assert_eq!(hashed(&mut fixture, join("n", &["a"])), 0);
+    assert_eq!(hashed(&mut fixture, join("o", &["a"])), 0);
+    assert_eq!(hashed(&mut fixture, join("p", &["b"])), 6);
+    fixture.world.grow("a", 1);
+    assert_eq!(hashed(&mut fixture, alive("m", -1)), 7);
+    assert_eq!(hashed(&mut fixture, alive("n", -1)), 0);
+    assert_eq!(hashed(&mut fixture, alive("o", -1)), 2);
 }
