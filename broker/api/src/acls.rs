@@ -4,7 +4,7 @@
 //! authorizer answers SECURITY_DISABLED, as Kafka does. Tools such as MirrorMaker 2 take that code
 //! as the sign to leave ACLs alone.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use ringlog_metadata::MetadataError;
 use ringlog_metadata::access::filter;
@@ -54,8 +54,8 @@ fn list(policy: AccessPolicy<'_>, request: DescribeAclsRequest) -> DescribeAclsR
             ..Default::default()
         };
     }
-    let mut patterns = BTreeMap::<_, Vec<_>>::new();
-    for acl in policy.acls.all().filter(|acl| filter::matches(&asked, acl)) {
+    let mut patterns = HashMap::<_, Vec<_>>::new();
+    for acl in filter::select(&asked, policy.acls.candidates(&asked)) {
         let pattern = (acl.resource_type, &acl.resource_name, acl.pattern_type);
         patterns.entry(pattern).or_default().push(AclDescription {
             principal: acl.principal.clone(),
@@ -64,6 +64,8 @@ fn list(policy: AccessPolicy<'_>, request: DescribeAclsRequest) -> DescribeAclsR
             permission_type: acl.permission_type,
         });
     }
+    let mut patterns = Vec::from_iter(patterns);
+    patterns.sort_unstable_by_key(|(pattern, _)| *pattern);
     let resources = patterns.into_iter().map(|((resource_type, name, pattern_type), acls)| {
         DescribeAclsResource { resource_type, resource_name: name.clone(), pattern_type, acls }
     });

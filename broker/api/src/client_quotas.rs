@@ -25,7 +25,11 @@ fn matching(
     if let Err((code, text)) = check_filter(&filter.components) {
         return refusal(code, text);
     }
-    let found = quotas.entities().filter(|(entity, _)| is_match(entity, filter));
+    let candidates = match filter.components.iter().find(|part| part.match_type != MATCH_ANY) {
+        Some(named) => quotas.entities_with(&named.entity_type, named.r#match.as_deref()),
+        None => quotas.entities().collect(),
+    };
+    let found = candidates.into_iter().filter(|(entity, _)| is_match(entity, filter));
     let entries = found.map(|(entity, values)| {
         let entity = entity.parts().map(|(kind, name)| EntityData {
             entity_type: kind.into(),

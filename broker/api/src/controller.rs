@@ -552,12 +552,8 @@ fn alter_configs(
 ) -> Handled {
     let named = |it: &ResourceChange| (it.kind, it.name.clone().unwrap_or_default());
     let named: Vec<_> = changes.resources.iter().map(named).collect();
-    let results = call.try_decide(|controller, now_ms, out| {
-        let results = controller.alter_configs(now_ms, &changes, out);
-        // A topic without a leader gets one as soon as it allows unclean elections.
-        controller.settle(now_ms, out);
-        Ok(results)
-    });
+    let results = call
+        .try_decide(|controller, now_ms, out| Ok(controller.alter_configs(now_ms, &changes, out)));
     let Ok(results) = results else { return Ok(ControllerOutcome::NotActive) };
     let response =
         config_results::build_response(request.response_target(), named.into_iter().zip(results));

@@ -45,7 +45,7 @@ pub fn handle(
 ) -> HandlerOutcome {
     let mut statics = None;
     HandlerOutcome::Respond(build_response(request, &body, |resource| {
-        describe(view, resource, &mut statics)
+        describe(view, resource, body.include_documentation, &mut statics)
     }))
 }
 
@@ -60,7 +60,7 @@ pub fn handle_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>
         match guard.check(DescribeConfigs, guarded) {
             Err(code) => Err(MetadataError::new(code, message_of(code))),
             Ok(()) if allowed.next().is_some() => {
-                entries_of(call.node().config_sources(), resource)
+                entries_of(call.node().config_sources(), resource, body.include_documentation)
             }
             Ok(()) => {
                 Err(MetadataError::new(ErrorCode::InvalidRequest, "Ask a broker for so many."))
@@ -107,6 +107,7 @@ fn build_response(
 fn describe(
     view: &AuthorizedView<'_>,
     resource: &DescribeConfigsResource,
+    has_documentation: bool,
     statics: &mut Statics,
 ) -> Result<Vec<ConfigEntry>, MetadataError> {
     let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
@@ -117,7 +118,7 @@ fn describe(
     if resource.resource_type == RESOURCE_BROKER && !resource.resource_name.is_empty() {
         sources.statics = statics.get_or_insert_with(|| statics_of(metadata));
     }
-    entries_of(sources, resource)
+    entries_of(sources, resource, has_documentation)
 }
 
 /// All that the broker tells about the settings with which it was started.
@@ -150,9 +151,11 @@ fn result_of(
 fn entries_of(
     sources: ConfigSources<'_>,
     resource: &DescribeConfigsResource,
+    has_documentation: bool,
 ) -> Result<Vec<ConfigEntry>, MetadataError> {
     let name = resource.resource_name.as_str();
-    let wanted = RequestedConfigs::new(resource.configuration_keys.as_deref());
+    let wanted = RequestedConfigs::new(resource.configuration_keys.as_deref())
+        .with_documentation(has_documentation);
     let invalid = |text: String| MetadataError::new(ErrorCode::InvalidRequest, text);
     match resource.resource_type {
         RESOURCE_TOPIC => {

@@ -197,7 +197,9 @@ impl MetadataImage {
         let topic =
             TopicImage { name: name.clone(), id: record.topic_id, partitions: Default::default() };
         // A repeated record replaces the topic, and with it its partitions.
-        self.indexes.partition_count -= self.topic(topic.id).map_or(0, |old| old.partitions.len());
+        if let Some(old) = self.topic(topic.id).cloned() {
+            self.unindex_partitions(&old);
+        }
         if let Some(key) = names::collision_key(&name) {
             self.indexes.collision_keys.insert((key, name.clone()), ());
         }
@@ -240,7 +242,9 @@ impl MetadataImage {
         };
         let topic = self.topic_mut(record.topic_id, offset)?;
         let is_new = !topic.partitions.contains_key(&record.partition_id);
+        let is_moving = partition.is_moving();
         topic.partitions.insert(record.partition_id, partition);
+        self.note_move(record.topic_id, record.partition_id, is_moving);
         self.indexes.partition_count += usize::from(is_new);
         Ok(())
     }
@@ -263,15 +267,32 @@ impl MetadataImage {
         if replicas != directories {
             return Err(FoldError::Directories { offset, replicas, directories });
         }
+        let is_moving = changed.is_moving();
         *partition = changed;
+        self.note_move(record.topic_id, record.partition_id, is_moving);
         Ok(())
+    }
+
+    fn note_move(&mut self, topic: Uuid, index: i32, is_moving: bool) {
+        if is_moving {
+            self.indexes.moving.insert((topic, index), ());
+        } else {
+            self.indexes.moving.remove(&(topic, index));
+        }
+    }
+
+    fn unindex_partitions(&mut self, topic: &TopicImage) {
+        self.indexes.partition_count -= topic.partitions.len();
+        for index in topic.partitions.keys() {
+            self.note_move(topic.id, *index, false);
+        }
     }
 
     /// Removes a topic of this image, with its configs.
     pub(crate) fn remove_topic(&mut self, topic: &TopicImage, changed: &mut ChangedKeys) {
         self.topics.remove(&topic.id);
         self.topic_ids.remove(&topic.name);
-        self.indexes.partition_count -= topic.partitions.len();
+        self.unindex_partitions(topic);
         if let Some(key) = names::collision_key(&topic.name) {
             self.indexes.collision_keys.remove(&(key, topic.name.clone()));
         }

@@ -62,11 +62,17 @@ impl ConfigSources<'_> {
         self.image.broker_config(self.node_id, name).or_else(|| self.image.cluster_config(name))
     }
 
+    /// The settings in the metadata log for this broker, and those for all brokers.
+    fn all_dynamic(&self) -> [Option<&Configs>; 2] {
+        [self.dynamic(&self.node_id.to_string()), self.dynamic("")]
+    }
+
     /// Every source that has a value for a broker setting.
-    fn broker_synonyms(&self, name: &str) -> Vec<ConfigSynonym> {
-        let node = self.node_id.to_string();
-        let broker = self.dynamic(&node);
-        let cluster = self.dynamic("");
+    fn broker_synonyms(
+        &self,
+        [broker, cluster]: [Option<&Configs>; 2],
+        name: &str,
+    ) -> Vec<ConfigSynonym> {
         let names = broker_config::synonyms_of(name);
         let mut found = Vec::new();
         for source in [
@@ -94,13 +100,15 @@ impl ConfigSources<'_> {
             }
         }
         let first = found.iter().position(|synonym| synonym.name == name);
-        found.split_off(first.unwrap_or(found.len()))
+        found.drain(..first.unwrap_or(found.len()));
+        found
     }
 
     /// A topic's settings, all or those named.
     pub fn describe_topic(&self, topic: &str, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
         let own = self.image.configs_of(RESOURCE_TOPIC, topic).map(|configs| &**configs);
         let settings = topic_config::shown(own).filter(|setting| wanted.has(setting.name));
+        let dynamic = self.all_dynamic();
         let entry = |setting: &topic_config::TopicConfigDef| {
             let effective = self.effective(own, setting);
             let mut synonyms = Vec::new();
@@ -110,7 +118,7 @@ impl ConfigSources<'_> {
                 synonyms.push(ConfigSynonym { name, value, source: ConfigSource::Topic });
             }
             if let Some((broker, _)) = setting.brokers.first() {
-                synonyms.extend(self.broker_synonyms(broker));
+                synonyms.extend(self.broker_synonyms(dynamic, broker));
             }
             ConfigEntry {
                 name: setting.name.to_string(),
@@ -120,7 +128,8 @@ impl ConfigSources<'_> {
                 is_sensitive: false,
                 synonyms,
                 config_type: setting.kind.config_type(),
-                documentation: config_docs::of_topic(setting.name).map(str::to_string),
+                documentation: wanted
+                    .documentation(|| config_docs::of_topic(setting.name).map(str::to_string)),
             }
         };
         settings.map(entry).collect()
@@ -133,6 +142,7 @@ impl ConfigSources<'_> {
         wanted: &RequestedConfigs<'_>,
     ) -> Vec<ConfigEntry> {
         let own = self.image.configs_of(RESOURCE_GROUP, group_id);
+        let dynamic = self.all_dynamic();
         let entry = |setting: &group_config::GroupSetting| {
             let name = setting.name;
             let broker_name = setting.broker_name();
@@ -144,7 +154,8 @@ impl ConfigSources<'_> {
             let own = own.and_then(|own| own.get(name));
             let mut synonyms =
                 Vec::from_iter(own.map(|value| synonym(name, value, ConfigSource::Group)));
-            synonyms.extend(broker_name.iter().flat_map(|name| self.broker_synonyms(name)));
+            synonyms
+                .extend(broker_name.iter().flat_map(|name| self.broker_synonyms(dynamic, name)));
             if synonyms.last().is_none_or(|last| last.source != ConfigSource::Default) {
                 let name = broker_name.as_deref().unwrap_or(name);
                 synonyms.push(synonym(name, setting.default, ConfigSource::Default));
@@ -157,7 +168,7 @@ impl ConfigSources<'_> {
                 is_sensitive: false,
                 synonyms,
                 config_type: setting.kind.config_type(),
-                documentation: config_docs::of_group(name),
+                documentation: wanted.documentation(|| config_docs::of_group(name)),
             }
         };
         let is_set = |name| own.is_some_and(|own| own.contains_key(name));
@@ -172,8 +183,7 @@ impl ConfigSources<'_> {
     /// This broker's settings, limited to `wanted`: all of Kafka's and Ringlog's, those for a
     /// listener's TLS and SASL that it was started with, and any others that were set dynamically.
     pub fn describe_broker(&self, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
-        let node = self.node_id.to_string();
-        let dynamic = [self.dynamic(&node), self.dynamic("")];
+        let dynamic = self.all_dynamic();
         let all = broker_config::SETTINGS.iter().chain(unused_config::SETTINGS).map(|it| it.name);
         // Kafka lists a throttle only while it is set, and tools rely on that.
         let served = all.filter(|it| !is_throttle(it) || self.broker_value(it).is_some());
@@ -181,7 +191,9 @@ impl ConfigSources<'_> {
         let security = self.statics.keys().filter(|name| is_for_security(name));
         let names: BTreeSet<&str> = served.chain(set.chain(security).map(String::as_str)).collect();
         let names = names.into_iter().filter(|name| wanted.has(name));
-        names.map(|name| self.broker_entry(name, self.broker_synonyms(name))).collect()
+        names
+            .map(|name| self.broker_entry(name, self.broker_synonyms(dynamic, name), wanted))
+            .collect()
     }
 
     /// The cluster-wide dynamic defaults.
@@ -189,14 +201,19 @@ impl ConfigSources<'_> {
         let names = self.dynamic("").into_iter().flat_map(|configs| configs.keys());
         let names = names.filter(|name| wanted.has(name));
         let entry = |name: &String| {
-            let mut synonyms = self.broker_synonyms(name);
+            let mut synonyms = self.broker_synonyms(self.all_dynamic(), name);
             synonyms.retain(|synonym| synonym.source == ConfigSource::Cluster);
-            self.broker_entry(name, synonyms)
+            self.broker_entry(name, synonyms, wanted)
         };
         names.map(entry).collect()
     }
 
-    fn broker_entry(&self, name: &str, synonyms: Vec<ConfigSynonym>) -> ConfigEntry {
+    fn broker_entry(
+        &self,
+        name: &str,
+        synonyms: Vec<ConfigSynonym>,
+        wanted: &RequestedConfigs<'_>,
+    ) -> ConfigEntry {
         let own = synonyms.iter().find(|synonym| synonym.name == name);
         ConfigEntry {
             name: name.to_string(),
@@ -209,7 +226,8 @@ impl ConfigSources<'_> {
             is_sensitive: is_secret(name),
             synonyms,
             config_type: kind_of(name).map_or(0, ConfigType::config_type),
-            documentation: config_docs::of_broker(name).or_else(|| note_on_effect(name)),
+            documentation: wanted
+                .documentation(|| config_docs::of_broker(name).or_else(|| note_on_effect(name))),
         }
     }
 }
@@ -271,17 +289,31 @@ fn is_for_security(name: &str) -> bool {
 
 /// Which settings were asked for.
 #[derive(Clone, Debug)]
-pub struct RequestedConfigs<'a>(Option<BTreeSet<&'a str>>);
+pub struct RequestedConfigs<'a> {
+    names: Option<BTreeSet<&'a str>>,
+    has_documentation: bool,
+}
 
 impl<'a> RequestedConfigs<'a> {
     /// Selects the given names, or all settings if none is given.
     pub fn new(names: Option<&'a [String]>) -> RequestedConfigs<'a> {
         let names = names.filter(|names| !names.is_empty());
-        RequestedConfigs(names.map(|names| names.iter().map(String::as_str).collect()))
+        let names = names.map(|names| names.iter().map(String::as_str).collect());
+        RequestedConfigs { names, has_documentation: true }
+    }
+
+    /// Leaves the documentation out, unless it `is_wanted`.
+    #[must_use]
+    pub fn with_documentation(self, is_wanted: bool) -> Self {
+        RequestedConfigs { has_documentation: is_wanted, ..self }
+    }
+
+    fn documentation(&self, text: impl FnOnce() -> Option<String>) -> Option<String> {
+        self.has_documentation.then(text).flatten()
     }
 
     /// True for a setting that was asked for.
     pub fn has(&self, name: &str) -> bool {
-        self.0.as_ref().is_none_or(|names| names.contains(name))
+        self.names.as_ref().is_none_or(|names| names.contains(name))
     }
 }

@@ -96,6 +96,8 @@ pub(crate) struct ImageIndexes {
     pub configured_group_count: usize,
     /// [`names::collision_key`] and name of each topic whose name can collide with another.
     pub collision_keys: PersistentMap<(String, Arc<str>), ()>,
+    /// The topic id and the index of each partition that is being reassigned.
+    pub moving: PersistentMap<(Uuid, i32), ()>,
     /// How many topics set a config to a value, by the config's name and the trimmed value.
     pub topic_config_counts: PersistentMap<(String, String), usize>,
 }
@@ -142,6 +144,11 @@ pub struct PartitionImage {
 }
 
 impl PartitionImage {
+    /// Whether a reassignment is in progress.
+    pub fn is_moving(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
     /// A partition whose only replica leads it.
     pub fn single(leader: i32, leader_epoch: i32) -> PartitionImage {
         let replicas = vec![leader];
@@ -353,6 +360,14 @@ impl MetadataImage {
     /// The total number of partitions of all topics.
     pub fn partition_count(&self) -> usize {
         self.indexes.partition_count
+    }
+
+    /// The partitions that are being reassigned, ascending by topic id and index.
+    pub fn moving_partitions(&self) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
+        self.indexes.moving.keys().map(|(id, index)| {
+            let topic = &self.topics[id];
+            (&**topic, *index, &topic.partitions[index])
+        })
     }
 
     /// A topic whose name equals `name` if `.` and `_` count as the same character.

@@ -190,6 +190,11 @@ impl TopicConfigValues<'_> {
     }
 }
 
+/// The effective durability of `topic`. That of a coordinator's log depends on all other topics.
+pub fn durability(sources: ConfigSources<'_>, topic: &str) -> Durability {
+    TopicConfigValues { sources, topic }.durability()
+}
+
 fn durability_of(value: &str) -> Durability {
     match value {
         "synced" => Durability::Synced,

@@ -3,10 +3,10 @@
 //! Invariants: the changes of one request are written as one batch, so no client ever sees a part
 //! of them. No two ACLs are equal.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
-use ringlog_metadata::access::acls::{ALLOW, Acl, Acls, DENY, LITERAL, PREFIXED};
+use ringlog_metadata::access::acls::{ALLOW, Acl, DENY, LITERAL, PREFIXED};
 use ringlog_metadata::access::{AclOperation, Resource, ResourceKind, filter};
 use ringlog_metadata::batches::BATCH_RECORDS_MAX;
 use ringlog_metadata::features::ACL_RANGES_FROM;
@@ -25,7 +25,7 @@ use super::machine::{Batches, Controller};
 
 /// The most pairs of a filter and an ACL that one request may compare. It takes the controller
 /// about a second, after which brokers' sessions would be in danger.
-const COMPARISONS_MAX: usize = 100_000_000;
+const COMPARISONS_MAX: usize = 10_000_000;
 /// The most memory for the ACLs that one response lists, in bytes. An ACL appears once for each
 /// filter that it matches. This is enough for about 100,000 matches with names of usual lengths.
 const MATCHES_BYTES_MAX: usize = 16 << 20;
@@ -39,15 +39,20 @@ impl Controller {
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Batches,
     ) -> CreateAclsResponse {
-        let mut planned = Acls::clone(&self.image().acls);
+        let existing = &self.image().acls;
+        let mut planned = HashSet::new();
+        let mut planned_ids = HashSet::new();
         let mut records = Vec::new();
         let version = self.image().written_version();
         let mut plan = |creation| {
             let mut acl = checked(creation)?;
             check_host(&acl.host, version)?;
-            if records.len() <= BATCH_RECORDS_MAX && !planned.has_equal(&acl) {
-                acl.id = ids::draw(ids, |id| planned.has_id(id));
-                planned.add(acl.clone(), false);
+            if records.len() <= BATCH_RECORDS_MAX
+                && !existing.has_equal(&acl)
+                && planned.insert(identity(creation))
+            {
+                acl.id = ids::draw(ids, |id| existing.has_id(id) || planned_ids.contains(id));
+                planned_ids.insert(acl.id);
                 records.push(MetadataRecord::from(acl));
             }
             Ok(())
@@ -97,10 +102,7 @@ impl Controller {
         request: &DeleteAclsRequest,
         out: &mut Batches,
     ) -> Option<Vec<DeleteAclsFilterResult>> {
-        let acls: Vec<&Acl> = self.image().acls.all().collect();
-        if acls.len() * request.filters.len() > COMPARISONS_MAX {
-            return None;
-        }
+        let mut comparisons_left = COMPARISONS_MAX;
         let mut ids = BTreeSet::new();
         let mut results = Vec::new();
         let mut bytes_left = MATCHES_BYTES_MAX;
@@ -109,10 +111,12 @@ impl Controller {
                 results.push(refused(refusal));
                 continue;
             }
-            let found: Vec<_> = acls.iter().filter(|acl| filter::matches(asked, acl)).collect();
+            let candidates = self.image().acls.candidates(asked);
+            comparisons_left = comparisons_left.checked_sub(candidates.len())?;
+            let found = filter::select(asked, candidates);
             bytes_left = bytes_left.checked_sub(found.iter().map(|acl| match_bytes(acl)).sum())?;
             ids.extend(found.iter().map(|acl| acl.id));
-            let matching_acls = found.into_iter().map(|acl| deleted(acl)).collect();
+            let matching_acls = found.into_iter().map(deleted).collect();
             let error_code = ErrorCode::None;
             results.push(DeleteAclsFilterResult { error_code, error_message: None, matching_acls });
         }
@@ -136,6 +140,21 @@ fn check_host(host: &str, version: i16) -> Result<(), MetadataError> {
             Err(MetadataError::new(ErrorCode::InvalidRequest, why))
         }
     }
+}
+
+/// All that tells one ACL from another.
+fn identity(creation: &AclCreation) -> ([i8; 4], [&str; 3]) {
+    let AclCreation {
+        resource_type,
+        resource_name,
+        resource_pattern_type,
+        principal,
+        host,
+        operation,
+        permission_type,
+    } = creation;
+    let numbers = [*resource_type, *resource_pattern_type, *operation, *permission_type];
+    (numbers, [resource_name, principal, host])
 }
 
 /// The ACL that a request asks for, without an id.

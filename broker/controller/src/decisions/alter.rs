@@ -92,6 +92,12 @@ fn refuse<T>(code: ErrorCode, text: impl Display) -> Result<T, MetadataError> {
     Err(MetadataError::new(code, text))
 }
 
+/// Whether a record changes a setting on which the choice of a leader depends.
+fn concerns_elections(record: &MetadataRecord) -> bool {
+    let names = ["unclean.leader.election.enable", MIN_INSYNC_REPLICAS];
+    matches!(record, MetadataRecord::Config(config) if names.contains(&config.name.as_str()))
+}
+
 impl Controller {
     /// Changes configs. Returns a result for each resource, in the order of the request.
     pub fn alter_configs(
@@ -110,12 +116,16 @@ impl Controller {
             results.push(planned.map(|mut changed| records.append(&mut changed)));
         }
         records.extend(self.clear_elr_for(&records));
+        let concerns_elections = records.iter().any(concerns_elections);
         if changes.validate_only {
             if records.len() > ringlog_metadata::batches::BATCH_RECORDS_MAX {
                 results = refuse_all(changes, &too_large());
             }
         } else if !records.is_empty() && self.append_atomic(now_ms, records, out).is_err() {
             results = refuse_all(changes, &too_large());
+        } else if concerns_elections {
+            // A topic without a leader gets one as soon as it allows unclean elections.
+            self.settle(now_ms, out);
         }
         results
     }

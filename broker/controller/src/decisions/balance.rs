@@ -76,10 +76,6 @@ fn all_partitions(
     })
 }
 
-fn is_moving(partition: &PartitionImage) -> bool {
-    !partition.adding.is_empty() || !partition.removing.is_empty()
-}
-
 /// What in the metadata keeps a round of `task` from beginning, if anything.
 fn obstacle_to(task: BalancingTask, image: &MetadataImage) -> Option<BalancingObstacle> {
     let needs_all = matches!(task, BalancingTask::Grow | BalancingTask::Balance { .. });
@@ -95,7 +91,7 @@ fn obstacle_to(task: BalancingTask, image: &MetadataImage) -> Option<BalancingOb
                 topic_partition.index
             )));
         }
-        is_moving(it).then_some(BalancingObstacle::Moves)
+        it.is_moving().then_some(BalancingObstacle::Moves)
     })
 }
 
@@ -117,7 +113,7 @@ impl RunningReassignments {
         let mut moving = RunningReassignments::default();
         let mut sent = BTreeMap::new();
         let mut received = BTreeMap::new();
-        for (topic_partition, it) in all_partitions(image).filter(|(_, it)| is_moving(it)) {
+        for (topic_partition, it) in all_partitions(image).filter(|(_, it)| it.is_moving()) {
             moving.partitions += 1;
             let original = balancer.usage(topic_partition, &it.replicas);
             let behind = || it.replicas.iter().filter(|id| !it.isr.contains(id));

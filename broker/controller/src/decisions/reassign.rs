@@ -115,7 +115,7 @@ impl Controller {
             change.new.adding = without(target, &original);
             change.new.adding.sort_unstable();
             change.new.removing.sort_unstable();
-        } else if old.adding.is_empty() && old.removing.is_empty() {
+        } else if !old.is_moving() {
             let text = "No partition reassignment is in progress.";
             return Err(MetadataError::new(ErrorCode::NoReassignmentInProgress, text));
         } else {
@@ -147,31 +147,30 @@ impl Controller {
         for topic in request.topics.iter().flatten() {
             asked.entry(&topic.name).or_default().extend(&topic.partition_indexes);
         }
-        let listed: Vec<_> = match &request.topics {
-            Some(_) => asked.keys().filter_map(|name| self.image().topic_named(name)).collect(),
-            None => self.image().topics_by_name().collect(),
-        };
-        let mut topics = Vec::new();
-        for topic in listed {
-            let mut moving: Vec<_> = topic
-                .partitions
-                .iter()
-                .filter(|(_, it)| it.adding.len() + it.removing.len() > 0)
-                .collect();
-            if let Some(indexes) = asked.get(&*topic.name) {
-                moving.retain(|(index, _)| indexes.contains(index));
-            }
-            let describe = |(index, it): (&i32, &PartitionImage)| OngoingPartitionReassignment {
-                partition_index: *index,
-                replicas: it.replicas.clone(),
-                adding_replicas: it.adding.clone(),
-                removing_replicas: it.removing.clone(),
-            };
-            if !moving.is_empty() {
-                let partitions = moving.into_iter().map(describe).collect();
-                topics.push(OngoingTopicReassignment { name: topic.name.to_string(), partitions });
-            }
+        let image = self.image();
+        let mut moving = Vec::new();
+        if request.topics.is_none() {
+            moving.extend(image.moving_partitions());
         }
+        for (name, indexes) in asked {
+            let Some(topic) = image.topic_named(name) else { continue };
+            let found = indexes.iter().filter_map(|index| topic.partitions.get_key_value(index));
+            let found = found.filter(|(_, partition)| partition.is_moving());
+            moving.extend(found.map(|(index, partition)| (&**topic, *index, partition)));
+        }
+        let mut by_name = BTreeMap::<&str, Vec<_>>::new();
+        for (topic, partition_index, partition) in moving {
+            by_name.entry(&topic.name).or_default().push(OngoingPartitionReassignment {
+                partition_index,
+                replicas: partition.replicas.clone(),
+                adding_replicas: partition.adding.clone(),
+                removing_replicas: partition.removing.clone(),
+            });
+        }
+        let topics = by_name.into_iter();
+        let topics = topics
+            .map(|(name, partitions)| OngoingTopicReassignment { name: name.into(), partitions })
+            .collect();
         // A request that names topics may be a piece of a long one, whose responses are joined.
         let has_plan = request.include_plan && request.topics.as_ref().is_none_or(Vec::is_empty);
         let plan = if has_plan { self.plan_status() } else { Default::default() };

@@ -1,10 +1,12 @@
 //! The cluster's ACLs, with the index that finds those of one principal and one resource.
 //!
 //! A check costs one hash lookup for the resource's name, one for `*`, and one for each length that
-//! some prefix has. It does not depend on the number of ACLs.
+//! some prefix has. It does not depend on the number of ACLs. Nor does a filter that names a
+//! resource or a principal.
 //!
 //! Invariants:
-//! - Every ACL of a known resource type and pattern type is in the index exactly once.
+//! - Every ACL of a known resource type and pattern type is in the index exactly once. The
+//!   others are in `unindexed`.
 //! - The index has no empty entries, because any entry ends `allow.everyone.if.no.acl.found`.
 
 use std::hash::BuildHasherDefault;
@@ -12,6 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
+use ringlog_wire::api::delete_acls::DeleteAclsFilter;
 use rpds::HashTrieMapSync;
 use rustc_hash::FxHasher;
 
@@ -42,6 +45,8 @@ type Table<V> = HashTrieMapSync<Box<str>, V, BuildHasherDefault<FxHasher>>;
 
 /// The ACLs of one resource pattern, by the name of their principal.
 type Pattern = Table<Vec<AclRule>>;
+
+type AclsById = PersistentMap<Uuid, Arc<Acl>>;
 
 /// The client addresses to which an ACL applies.
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +102,11 @@ struct AclRule {
 
 /// The type and the name of an ACL's principal.
 fn principal_of(acl: &Acl) -> (&str, &str) {
-    acl.principal.split_once(':').unwrap_or(("", &acl.principal))
+    split_principal(&acl.principal)
+}
+
+fn split_principal(principal: &str) -> (&str, &str) {
+    principal.split_once(':').unwrap_or(("", principal))
 }
 
 impl AclRule {
@@ -153,6 +162,13 @@ impl ResourcePatterns {
         if acl.pattern_type == LITERAL { &mut self.literal } else { &mut self.prefixed }
     }
 
+    /// The prefixed patterns that cover `name`.
+    fn prefixes_of(&self, name: &str) -> impl Iterator<Item = &Pattern> {
+        let lengths = self.prefix_lengths.iter().map(|(length, _)| *length);
+        let lengths = lengths.take_while(|length| *length <= name.len());
+        lengths.filter_map(|length| self.prefixed.get(name.get(..length)?))
+    }
+
     fn add(&mut self, rule: AclRule) {
         let acl = Arc::clone(&rule.acl);
         let pattern = entry(self.table_of(&acl), &acl.resource_name);
@@ -198,9 +214,11 @@ fn entry<'a, V: Clone + Default>(table: &'a mut Table<V>, key: &str) -> &'a mut 
 /// All ACLs of a cluster. Clones share their entries.
 #[derive(Clone, Debug, Default)]
 pub struct Acls {
-    by_id: PersistentMap<Uuid, Arc<Acl>>,
+    by_id: AclsById,
     /// In the order of [`ResourceKind::EACH`].
     index: [ResourcePatterns; ResourceKind::EACH.len()],
+    unindexed: AclsById,
+    by_principal: Table<AclsById>,
     /// How many ACLs apply only to some addresses.
     with_hosts: usize,
 }
@@ -209,6 +227,10 @@ impl PartialEq for Acls {
     fn eq(&self, other: &Acls) -> bool {
         self.by_id == other.by_id
     }
+}
+
+fn each(acls: &AclsById) -> impl Iterator<Item = &Acl> {
+    acls.values().map(|acl| &**acl)
 }
 
 fn position(kind: ResourceKind) -> usize {
@@ -224,7 +246,7 @@ fn position_of(acl: &Acl) -> Option<usize> {
 impl Acls {
     /// Every ACL, ascending by id.
     pub fn all(&self) -> impl Iterator<Item = &Acl> {
-        self.by_id.values().map(|acl| &**acl)
+        each(&self.by_id)
     }
 
     /// The number of ACLs.
@@ -262,8 +284,10 @@ impl Acls {
         let acl = Arc::new(acl);
         self.by_id.insert(acl.id, Arc::clone(&acl));
         self.with_hosts += usize::from(acl.host != WILDCARD);
-        if let Some(at) = position_of(&acl) {
-            self.index[at].add(AclRule { acl, hosts });
+        entry(&mut self.by_principal, &acl.principal).insert(acl.id, Arc::clone(&acl));
+        match position_of(&acl) {
+            Some(at) => self.index[at].add(AclRule { acl, hosts }),
+            None => self.unindexed.insert(acl.id, acl),
         }
     }
 
@@ -272,9 +296,46 @@ impl Acls {
         let Some(acl) = self.by_id.get(id).cloned() else { return };
         self.by_id.remove(id);
         self.with_hosts -= usize::from(acl.host != WILDCARD);
-        if let Some(at) = position_of(&acl) {
-            self.index[at].remove(&acl);
+        let of_principal = entry(&mut self.by_principal, &acl.principal);
+        of_principal.remove(id);
+        if of_principal.is_empty() {
+            self.by_principal.remove_mut(&*acl.principal);
         }
+        match position_of(&acl) {
+            Some(at) => self.index[at].remove(&acl),
+            None => self.unindexed.remove(id),
+        }
+    }
+
+    /// The ACLs that a filter has to be compared with. They include all that it selects.
+    pub fn candidates(&self, filter: &DeleteAclsFilter) -> Vec<&Acl> {
+        let Some(name) = &filter.resource_name_filter else {
+            return match &filter.principal_filter {
+                Some(principal) => {
+                    self.by_principal.get(&**principal).into_iter().flat_map(each).collect()
+                }
+                None => self.all().collect(),
+            };
+        };
+        let mut patterns = Vec::new();
+        for of_kind in &self.index {
+            patterns.extend(of_kind.literal.get(&**name));
+            if filter.pattern_type_filter == MATCH {
+                patterns.extend(of_kind.literal.get(WILDCARD).filter(|_| name != WILDCARD));
+                patterns.extend(of_kind.prefixes_of(name));
+            } else {
+                patterns.extend(of_kind.prefixed.get(&**name));
+            }
+        }
+        let mut rules = Vec::new();
+        for pattern in patterns {
+            match &filter.principal_filter {
+                Some(principal) => rules.extend(pattern.get(split_principal(principal).1)),
+                None => rules.extend(pattern.values()),
+            }
+        }
+        let indexed = rules.into_iter().flatten().map(|rule| &*rule.acl);
+        indexed.chain(each(&self.unindexed)).collect()
     }
 
     /// What the ACLs that cover `resource` say about a client.
@@ -289,10 +350,8 @@ impl Acls {
         let patterns = &self.index[position(prefix.kind)];
         let mut found = AclMatches::default();
         found.add(patterns.literal.get(WILDCARD), who, host);
-        let lengths = patterns.prefix_lengths.iter().map(|(length, _)| *length);
-        for length in lengths.take_while(|length| *length <= prefix.name.len()) {
-            let pattern = prefix.name.get(..length).and_then(|it| patterns.prefixed.get(it));
-            found.add(pattern, who, host);
+        for pattern in patterns.prefixes_of(prefix.name) {
+            found.add(Some(pattern), who, host);
         }
         found
     }

@@ -134,6 +134,43 @@ fn the_index_decides_as_the_model_does_while_acls_come_and_go() {
     assert!(verdicts.iter().all(|count| *count > 10_000), "both verdicts occur: {verdicts:?}");
 }
 
+#[test]
+fn the_index_finds_what_a_filter_selects_and_little_else() {
+    let mut selected = 0;
+    for seed in 0..100 {
+        let random = &mut fastrand::Rng::with_seed(seed);
+        let mut acls = Acls::default();
+        for _ in 0..60 {
+            let mut acl = random_acl(random);
+            match random.u8(..10) {
+                0 => acl.resource_type = 99,
+                1 => acl.pattern_type = 99,
+                _ => {}
+            }
+            acls.add(acl, false);
+            acls.remove(&Uuid([random.u8(1..120); 16]));
+            let asked = DeleteAclsFilter {
+                resource_type_filter: pick(random, &[ANY, 2, 3]),
+                resource_name_filter: random.bool().then(|| pick(random, &NAMES).into()),
+                pattern_type_filter: pick(random, &[ANY, MATCH, LITERAL, PREFIXED]),
+                principal_filter: random.bool().then(|| pick(random, &PRINCIPALS).into()),
+                host_filter: None,
+                operation: ANY,
+                permission_type: ANY,
+            };
+            let expected = Vec::from_iter(acls.all().filter(|acl| filter::matches(&asked, acl)));
+            assert_eq!(filter::select(&asked, acls.candidates(&asked)), expected, "seed {seed}");
+            selected += expected.len();
+
+            let is_known = |acl: &&Acl| acl.resource_type != 99 && acl.pattern_type != 99;
+            let of_stranger = DeleteAclsFilter { principal_filter: Some("User:x".into()), ..asked };
+            let others = acls.candidates(&of_stranger).into_iter().filter(is_known);
+            assert_eq!(others.count(), 0, "seed {seed}");
+        }
+    }
+    assert!(selected > 5_000, "{selected}");
+}
+
 fn reader_of(name: &str, pattern_type: i8, host: &str) -> Acl {
     Acl {
         id: Uuid([1; 16]),

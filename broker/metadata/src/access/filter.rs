@@ -21,6 +21,13 @@ pub fn check(filter: &DeleteAclsFilter) -> Result<(), MetadataError> {
     if is_known { Ok(()) } else { Err(MetadataError::new(ErrorCode::InvalidRequest, text)) }
 }
 
+/// Those of its [candidates](super::acls::Acls::candidates) that a filter selects, ascending by id.
+pub fn select<'a>(filter: &DeleteAclsFilter, mut candidates: Vec<&'a Acl>) -> Vec<&'a Acl> {
+    candidates.retain(|acl| matches(filter, acl));
+    candidates.sort_by_key(|acl| acl.id);
+    candidates
+}
+
 /// Whether a filter selects an ACL.
 pub fn matches(filter: &DeleteAclsFilter, acl: &Acl) -> bool {
     let number = |wanted, found| wanted == ANY || wanted == found;

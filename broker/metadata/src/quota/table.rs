@@ -14,6 +14,9 @@ use crate::map::PersistentMap;
 pub struct ClientQuotas {
     /// The values by quota name. An entity without quotas has no entry.
     entities: PersistentMap<QuotaEntity, BTreeMap<String, f64>>,
+    /// Each part of an entity apart from its first, with the entity. `entities` is ordered by the
+    /// first part.
+    later_parts: PersistentMap<(QuotaEntity, QuotaEntity), ()>,
     /// The entities that name an address. One address can be written in several ways.
     addresses: PersistentMap<(IpAddr, QuotaEntity), ()>,
 }
@@ -27,6 +30,21 @@ impl ClientQuotas {
     /// Each entity with its quotas by name.
     pub fn entities(&self) -> impl Iterator<Item = (&QuotaEntity, &BTreeMap<String, f64>)> {
         self.entities.iter()
+    }
+
+    /// Like [`ClientQuotas::entities`], for those that have this name for the type `kind`.
+    pub fn entities_with(
+        &self,
+        kind: &str,
+        name: Option<&str>,
+    ) -> Vec<(&QuotaEntity, &BTreeMap<String, f64>)> {
+        let part = QuotaEntity::new([(kind, name)]);
+        let from_part = self.entities.range(&part..);
+        let first = from_part.take_while(|(entity, _)| entity.parts().next() == Some((kind, name)));
+        let later = self.later_parts.range((part.clone(), QuotaEntity::default())..);
+        let later = later.map_while(|((found, entity), ())| (*found == part).then_some(entity));
+        let later = later.filter_map(|entity| self.entities.get_key_value(entity));
+        Vec::from_iter(BTreeMap::from_iter(first.chain(later)))
     }
 
     /// The value that is set for exactly this entity.
@@ -67,6 +85,14 @@ impl ClientQuotas {
             values.insert(record.key.clone(), record.value);
         };
         let address = entity.address().map(|address| (address, entity.clone()));
+        for part in entity.parts().skip(1) {
+            let key = (QuotaEntity::new([part]), entity.clone());
+            if values.is_empty() {
+                self.later_parts.remove(&key);
+            } else {
+                self.later_parts.insert(key, ());
+            }
+        }
         if values.is_empty() {
             self.entities.remove(&entity);
             if let Some(key) = &address {

@@ -14,7 +14,8 @@ use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::cluster::holds::RetentionHolds;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::placement::balance::SATURATED_PERCENT;
-use ringlog_metadata::{MetadataDelta, TopicImage, TopicPartition, no_effect};
+use ringlog_metadata::topic_config::ConfigSources;
+use ringlog_metadata::{MetadataDelta, TopicImage, TopicPartition, no_effect, rules};
 use ringlog_metrics::change_log::{ChangeLog, record_elections};
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::slab::LogKey;
@@ -189,8 +190,15 @@ fn refresh_partitions(cx: &mut Context<'_>, delta: &MetadataDelta) {
     let mut reconfigured = delta.reconfigured_topics(cx.shared.config.node_id);
     if !delta.changed_configs().is_empty() {
         // The coordinators' logs are as durable as the most durable topic.
-        let coordinators = CoordinatorKind::ALL.map(CoordinatorKind::topic);
-        reconfigured.extend(coordinators.iter().filter_map(|name| delta.new.topic_ids.get(*name)));
+        let new = cx.metadata.config_sources();
+        let old = ConfigSources { image: &delta.old, ..new };
+        for name in CoordinatorKind::ALL.map(CoordinatorKind::topic) {
+            if let Some(id) = delta.new.topic_ids.get(name)
+                && rules::durability(old, name) != rules::durability(new, name)
+            {
+                reconfigured.insert(*id);
+            }
+        }
     }
     for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {
         refresh_topic(cx, topic.id);
