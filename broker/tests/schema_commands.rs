@@ -162,3 +162,36 @@ fn an_import_copies_everything_can_be_repeated_and_refuses_conflicts() {
     check(&target, &steps);
     assert_eq!(contents(&target), before);
 }
+
+#[test]
+fn many_lines_are_encoded_in_order_up_to_the_first_that_does_not_fit() {
+    // With its default, a line of a few bytes becomes a message of 100 KB.
+    let fields = json!([
+        {"name": "n", "type": "int"},
+        {"name": "filler", "type": "string", "default": "x".repeat(100_000)},
+    ]);
+    let schema = json!({"type": "record", "name": "R", "fields": fields}).to_string();
+    let line = |number: usize| match number {
+        2600 => "2600={}".to_owned(),
+        100..200 => format!("{number}={}", json!({"n": number})),
+        _ if number.is_multiple_of(7) => String::new(),
+        _ => format!("{number}={}", json!({"n": number, "filler": ""})),
+    };
+    let lines = Vec::from_iter((1..=3000).map(line));
+    let written = Vec::from_iter(lines[..2599].iter().filter_map(|line| line.split_once('=')));
+    let verdict =
+        format!("wrote {} messages to topic t\nringlog: line 2600: value: ", written.len());
+    let broker = start();
+    let produce = "produce t --key-separator = --key-subject key --value-subject value";
+    let steps = [
+        ("schema register key - --format avro", r#""long""#, 0, "id 1"),
+        ("schema register value - --format avro", &schema, 0, "id 2"),
+        (produce, &lines.join("\n"), 2, &verdict),
+    ];
+    check(&broker, &steps);
+    let shown = Cli(broker.address.to_string()).out("consume t --print key,value");
+    assert_eq!(shown.lines().count(), written.len());
+    for (line, (key, _)) in shown.lines().zip(written) {
+        assert!(line.starts_with(&format!("{key}\t{{\"n\":{key},")), "{key}: {line:.40}");
+    }
+}

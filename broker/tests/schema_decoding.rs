@@ -107,9 +107,40 @@ fn a_hostile_schema_or_value_costs_only_its_own_messages() {
     });
     let values = [with_id(1, b""), with_id(1, b""), with_id(2, &[2; 100_000]), with_id(2, b"\0")];
     let shown = decoded(responses, &values.map(|it| json!({"value_base64": it})));
-    let problems = ["too much time or memory", "schema 1 cannot be used", "nested too deeply"];
+    let problems = ["too much time or memory", "schema 1 cannot be used", "nested more than 64"];
     for (line, words) in shown.iter().zip(problems) {
         assert!(line["problem"].to_string().contains(words), "{}", line["problem"]);
     }
     assert_eq!(shown[3]["value_decoded"], json!({"next": null}));
+}
+
+#[test]
+fn many_messages_keep_their_order_through_many_schemas_and_large_results() {
+    // More schemas than a child keeps, and results of which only a few fit into one answer.
+    let mut responses = json!({
+        "/schemas/ids/100": {"schema": json!({"type": "array", "items": "null"}).to_string()},
+    });
+    for id in 1..100 {
+        let schema = json!({"type": "enum", "name": "E", "symbols": [format!("s{id}")]});
+        responses[format!("/schemas/ids/{id}")] = json!({"schema": schema.to_string()});
+    }
+    let id_of = |number: usize| (number / 10 % 99 + 1) as u8;
+    let message = |number: usize| match number % 300 {
+        0 => json!({"value": format!("plain {number}")}),
+        1 => json!({"value_base64": with_id(1, b"\x02")}),
+        2 | 3 if number < 1000 => {
+            let nulls = with_id(100, b"\x80\x80\x40\x00");
+            json!({"key_base64": nulls, "value_base64": with_id(id_of(number), b"\0")})
+        }
+        _ => json!({"value_base64": with_id(id_of(number), b"\0")}),
+    };
+    let shown = decoded(responses, &Vec::from_iter((0..2500).map(message)));
+    for (number, line) in shown.iter().enumerate() {
+        match number % 300 {
+            0 => assert_eq!(line["value"], format!("plain {number}")),
+            1 => assert!(line["problem"].to_string().contains("with the index 1"), "{line}"),
+            _ => assert_eq!(line["value_decoded"], format!("s{}", id_of(number)), "{number}"),
+        }
+    }
+    assert_eq!(shown[903]["key_decoded"].as_array().map(Vec::len), Some(1 << 19));
 }

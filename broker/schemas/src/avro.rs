@@ -1,5 +1,5 @@
-//! Avro. The crate `apache-avro` builds the schema, and reads and writes the binary encoding.
-//! Apache's Java library is the reference for which schemas are valid and compatible.
+//! Avro. The crate `apache-avro` builds the schema. Apache's Java library is the reference for
+//! which schemas are valid and compatible.
 //!
 //! Data has this form in JSON:
 //!
@@ -12,6 +12,7 @@
 //! | any other logical type | the type that stores it |
 //! | a number that is not finite | `"NaN"`, `"Infinity"` or `"-Infinity"` |
 
+mod binary;
 mod compatibility;
 mod decimal;
 mod decode;
@@ -22,19 +23,14 @@ mod library;
 mod tests;
 mod validate;
 
-use apache_avro::reader::datum::GenericDatumReader;
-use apache_avro::types::Value;
-use apache_avro::writer::datum::GenericDatumWriter;
-use apache_avro::{Decimal, Schema};
+use apache_avro::Schema;
 use ringlog_registry::{ResolvedSchema, SchemaTexts};
 
-use self::decode::Datum;
 use self::document::{AvroDocument, PropertyOrder};
 use self::library::NamedTypes;
 use crate::format::{
-    Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid, texts_with_one_meaning,
+    Converter, Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, texts_with_one_meaning,
 };
-use crate::json;
 
 /// A schema with all the types that it refers to.
 pub(crate) struct AvroSchema {
@@ -67,32 +63,16 @@ impl AvroSchema {
     }
 }
 
-/// If the whole schema is `bytes`, Confluent's serializers write the bytes without their length.
 impl SchemaCodec for AvroSchema {
-    fn decode(&self, mut data: &[u8]) -> Result<String, InvalidInput> {
-        let value = match &self.root {
-            Schema::Bytes => Value::Bytes(data.to_vec()),
-            Schema::Decimal(_) => Value::Decimal(Decimal::new(data)?),
-            root => {
-                let value = GenericDatumReader::builder(root).build()?.read_value(&mut data)?;
-                if !data.is_empty() {
-                    return Err(invalid!("{} bytes are left over", data.len()));
-                }
-                value
-            }
-        };
+    fn decoder(&self) -> Result<Converter<'_>, InvalidInput> {
         let types = NamedTypes::of(&self.root);
-        Ok(json::write(&Datum { value: &value, schema: &self.root, types: &types })?)
+        Ok(Box::new(move |data, out| decode::to_json(&self.root, &types, data, out)))
     }
 
-    fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>, InvalidInput> {
-        Ok(match encode::from_json(&self.root, &serde_json::from_str(json)?)? {
-            Value::Bytes(bytes) => bytes,
-            Value::Decimal(decimal) => Vec::try_from(&decimal)?,
-            value => {
-                let writer = GenericDatumWriter::builder(&self.root).validate(false).build()?;
-                writer.write_value_to_vec(value)?
-            }
-        })
+    fn encoder(&self, _message: Option<&str>) -> Result<Converter<'_>, InvalidInput> {
+        let types = NamedTypes::of(&self.root);
+        Ok(Box::new(move |text, out| {
+            encode::from_json(&self.root, &types, &serde_json::from_slice(text)?, out)
+        }))
     }
 }

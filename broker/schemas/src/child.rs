@@ -1,26 +1,26 @@
 //! The child process. It is this program with the argument [`COMMAND`].
 //!
-//! It reads a [`WorkerJob`] from each line of its standard input, and answers with a line that
-//! holds a `Result<_, Invalid>`. Both are JSON, with binary data in Base64. It ends when its input
-//! does.
+//! It reads each [`WorkerJob`] from its standard input, and answers with a `Result<_, Invalid>`.
+//! Both travel as [frames](crate::frames). It ends when its input does.
 
 use std::borrow::Cow;
-use std::io::{self, Write};
+use std::cell::OnceCell;
+use std::io::{self, BufRead};
 use std::thread;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use ringlog_registry::{ResolvedSchema, SchemaFormat};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::value::{RawValue, to_raw_value};
 
 use crate::avro::AvroSchema;
-use crate::format::{Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, shortened};
-use crate::json;
+use crate::format::{
+    Converter, Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, shortened,
+};
 use crate::json_schema::JsonSchema;
 use crate::protobuf::ProtobufSchema;
+use crate::{frames, json};
 
 /// The subcommand for which the program must call [`serve`].
 pub const COMMAND: &str = "schema-worker";
@@ -32,6 +32,9 @@ const STACK_BYTES: usize = 16 << 20;
 const CPU_SECONDS_MAX: u64 = 5;
 /// The most incompatibilities that are reported for two schemas.
 const INCOMPATIBILITIES_MAX: usize = 50;
+/// A job leaves out its further payloads when its results have this many bytes. A payload of a few
+/// bytes can become megabytes.
+pub(crate) const RESULTS_BYTES_MAX: usize = 4 << 20;
 
 /// What a child is asked to do.
 #[derive(Serialize, Deserialize)]
@@ -44,10 +47,18 @@ pub(crate) enum WorkerJob<'a> {
     Convert(Cow<'a, ResolvedSchema>),
     /// Keeps a schema in a slot, and frees all later slots.
     Load { slot: usize, schema: Cow<'a, ResolvedSchema> },
-    /// The answer is the data as JSON.
-    Decode { slot: usize, data: String },
-    /// The answer is the data.
-    Encode { slot: usize, json: String, message: Option<String> },
+    /// Converts the payloads in the frame's attachment, each with its slot and its length. The
+    /// answer has the length of each result, or its error. The results are attached.
+    Transcode { direction: Cow<'a, Direction>, payloads: Vec<(usize, usize)> },
+}
+
+/// Which way payloads are converted.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Direction {
+    /// From data to JSON.
+    Decode,
+    /// From JSON to data. `message` names a message type of Protobuf.
+    Encode { message: Option<String> },
 }
 
 /// Does the work of a child, until its standard input ends.
@@ -66,11 +77,16 @@ pub fn serve() -> io::Result<()> {
 
 fn serve_jobs() -> io::Result<()> {
     let mut slots = Vec::new();
-    for line in io::stdin().lines() {
+    let mut input = io::stdin().lock();
+    let mut attachment = Vec::new();
+    let mut results = Vec::new();
+    while !input.fill_buf()?.is_empty() {
         let used_seconds = clock_gettime(ClockId::ProcessCPUTime).tv_sec as u64;
         limit(Resource::Cpu, used_seconds + CPU_SECONDS_MAX)?;
-        let response = run(serde_json::from_str(&line?)?, &mut slots);
-        writeln!(io::stdout(), "{}", serde_json::to_string(&response)?)?;
+        let job = frames::read(&mut input, MEMORY_BYTES_MAX, &mut attachment)?;
+        results.clear();
+        let response = run(job, &attachment, &mut slots, &mut results);
+        frames::write(&mut io::stdout().lock(), &response, &results)?;
     }
     Ok(())
 }
@@ -84,14 +100,19 @@ fn limit(resource: Resource, value: u64) -> io::Result<()> {
 /// A loaded schema. It is parsed when it is first needed.
 struct LoadedSchema {
     schema: ResolvedSchema,
-    codec: Option<Result<Box<dyn SchemaCodec>, InvalidInput>>,
+    codec: OnceCell<Result<Box<dyn SchemaCodec>, InvalidInput>>,
 }
 
 impl LoadedSchema {
-    fn codec(&mut self) -> Result<&dyn SchemaCodec, InvalidInput> {
-        match self.codec.get_or_insert_with(|| codec(&self.schema)) {
-            Ok(codec) => Ok(&**codec),
-            Err(why) => Err(InvalidInput::new(format!("the schema is invalid: {why}"))),
+    fn converter(&self, direction: &Direction) -> Result<Converter<'_>, InvalidInput> {
+        // JSON is readable even if its schema is not.
+        if let (Direction::Decode, SchemaFormat::Json) = (direction, self.schema.format) {
+            return Ok(Box::new(json::append_on_one_line));
+        }
+        match (self.codec.get_or_init(|| codec(&self.schema)), direction) {
+            (Ok(codec), Direction::Decode) => codec.decoder(),
+            (Ok(codec), Direction::Encode { message }) => codec.encoder(message.as_deref()),
+            (Err(why), _) => Err(InvalidInput::new(format!("the schema is invalid: {why}"))),
         }
     }
 }
@@ -104,42 +125,65 @@ fn codec(schema: &ResolvedSchema) -> Result<Box<dyn SchemaCodec>, InvalidInput> 
     })
 }
 
-fn run(job: WorkerJob<'_>, slots: &mut Vec<LoadedSchema>) -> Result<Value, InvalidInput> {
+/// Returns the job's answer. `results` gets its attachment.
+fn run(
+    job: WorkerJob<'_>,
+    attachment: &[u8],
+    slots: &mut Vec<LoadedSchema>,
+    results: &mut Vec<u8>,
+) -> Result<Box<RawValue>, InvalidInput> {
     Ok(match job {
-        WorkerJob::Parse(schema) => match schema.format {
-            SchemaFormat::Avro => json!(AvroSchema::parse(&schema)?.texts()?),
-            SchemaFormat::Protobuf => json!(ProtobufSchema::parse(&schema)?.texts()?),
-            SchemaFormat::Json => json!(JsonSchema::parse(&schema)?.texts()?),
-        },
-        WorkerJob::Check { reader, writer } => match reader.format {
-            SchemaFormat::Avro => check::<AvroSchema>(&reader, &writer)?.into(),
-            SchemaFormat::Protobuf => check::<ProtobufSchema>(&reader, &writer)?.into(),
-            SchemaFormat::Json => check::<JsonSchema>(&reader, &writer)?.into(),
-        },
-        WorkerJob::Convert(schema) => match schema.format {
-            SchemaFormat::Avro => AvroSchema::parse(&schema)?.resolved()?.into(),
-            SchemaFormat::Protobuf => ProtobufSchema::parse(&schema)?.serialized()?.into(),
-            SchemaFormat::Json => schema.text.clone().into(),
-        },
+        WorkerJob::Parse(schema) => to_raw_value(&match schema.format {
+            SchemaFormat::Avro => AvroSchema::parse(&schema)?.texts()?,
+            SchemaFormat::Protobuf => ProtobufSchema::parse(&schema)?.texts()?,
+            SchemaFormat::Json => JsonSchema::parse(&schema)?.texts()?,
+        }),
+        WorkerJob::Check { reader, writer } => to_raw_value(&match reader.format {
+            SchemaFormat::Avro => check::<AvroSchema>(&reader, &writer)?,
+            SchemaFormat::Protobuf => check::<ProtobufSchema>(&reader, &writer)?,
+            SchemaFormat::Json => check::<JsonSchema>(&reader, &writer)?,
+        }),
+        WorkerJob::Convert(schema) => to_raw_value(&match schema.format {
+            SchemaFormat::Avro => AvroSchema::parse(&schema)?.resolved()?,
+            SchemaFormat::Protobuf => ProtobufSchema::parse(&schema)?.serialized()?,
+            SchemaFormat::Json => schema.text.clone(),
+        }),
         WorkerJob::Load { slot, schema } => {
             slots.truncate(slot);
-            slots.push(LoadedSchema { schema: schema.into_owned(), codec: None });
-            Value::Null
+            slots.push(LoadedSchema { schema: schema.into_owned(), codec: OnceCell::new() });
+            to_raw_value(&())
         }
-        WorkerJob::Decode { slot, data } => {
-            let data = STANDARD.decode(data).map_err(InvalidInput::new)?;
-            match slots[slot].schema.format {
-                // JSON is readable even if its schema is not.
-                SchemaFormat::Json => json::compact(&data)?.into(),
-                SchemaFormat::Avro | SchemaFormat::Protobuf => {
-                    slots[slot].codec()?.decode(&data)?.into()
-                }
-            }
+        WorkerJob::Transcode { direction, payloads } => {
+            to_raw_value(&transcode(slots, &direction, &payloads, attachment, results))
         }
-        WorkerJob::Encode { slot, json, message } => {
-            STANDARD.encode(slots[slot].codec()?.encode(&json, message.as_deref())?).into()
+    }?)
+}
+
+fn transcode(
+    slots: &[LoadedSchema],
+    direction: &Direction,
+    payloads: &[(usize, usize)],
+    mut attachment: &[u8],
+    results: &mut Vec<u8>,
+) -> Vec<Result<usize, InvalidInput>> {
+    let converters = Vec::from_iter(slots.iter().map(|_| OnceCell::new()));
+    let mut lengths = Vec::with_capacity(payloads.len());
+    for &(slot, length) in payloads {
+        let start = results.len();
+        if start >= RESULTS_BYTES_MAX {
+            break;
         }
-    })
+        let payload = attachment.split_off(..length).expect("the parent has attached it");
+        let converted = match converters[slot].get_or_init(|| slots[slot].converter(direction)) {
+            Ok(convert) => convert(payload, results),
+            Err(why) => Err(why.clone()),
+        };
+        if converted.is_err() {
+            results.truncate(start);
+        }
+        lengths.push(converted.map(|()| results.len() - start));
+    }
+    lengths
 }
 
 fn check<T: ParsedSchema>(

@@ -2,20 +2,26 @@
 //!
 //! Invariant: a payload that cannot be decoded keeps its bytes, and gets the reason.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringlog_client::{DecodedPayload, Header, Message, Payload, UndecodablePayload, now};
 use ringlog_registry::{ResolvedSchema, SchemaFormat, topic_of};
 
+use crate::child::Direction;
 use crate::format::shortened;
-use crate::source::{SchemaCache, resolve, text_bytes};
+use crate::source::{SchemaCache, SchemaKey, resolve, text_bytes};
 use crate::{Error, SchemaName, SchemaSource, SchemaWorkers, SourceError, framing};
 
 /// The largest payload that is decoded, in bytes. It is Kafka's default limit for a message.
 const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 /// How long a schema is not tried again after it has ended a child.
 const BAN_TIME: Duration = Duration::from_secs(60);
+/// A call takes no further message when the schemas that it holds have this many bytes.
+const KNOWN_BYTES_MAX: usize = 2 << 20;
 const KEY_HEADER: &str = "__key_schema_id";
 const VALUE_HEADER: &str = "__value_schema_id";
 
@@ -31,11 +37,77 @@ pub struct MessageDecoder<'a> {
     subjects: Mutex<SchemaCache<Arc<[String]>>>,
 }
 
-/// A schema's name, and the data for its format.
-struct FramedMessage {
-    name: SchemaName,
-    data: Vec<u8>,
+/// The key or the value of a message.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Side {
+    Key,
+    Value,
 }
+
+impl Side {
+    fn of(self, message: &Message) -> Option<&Payload> {
+        match self {
+            Side::Key => message.key.as_ref(),
+            Side::Value => message.value.as_ref(),
+        }
+    }
+
+    fn of_mut(self, message: &mut Message) -> Option<&mut Payload> {
+        match self {
+            Side::Key => message.key.as_mut(),
+            Side::Value => message.value.as_mut(),
+        }
+    }
+
+    /// The header that may name the schema.
+    fn header(self) -> &'static str {
+        match self {
+            Side::Key => KEY_HEADER,
+            Side::Value => VALUE_HEADER,
+        }
+    }
+
+    /// The ending of a topic's subject for this side.
+    fn suffix(self) -> &'static str {
+        match self {
+            Side::Key => "-key",
+            Side::Value => "-value",
+        }
+    }
+
+    fn other(self) -> Side {
+        match self {
+            Side::Key => Side::Value,
+            Side::Value => Side::Key,
+        }
+    }
+}
+
+/// A schema's name, and the data for its format.
+struct FramedPayload<'a> {
+    name: SchemaName,
+    data: Cow<'a, [u8]>,
+}
+
+/// A schema that was fetched.
+struct KnownSchema {
+    key: SchemaKey,
+    resolved: Arc<ResolvedSchema>,
+    /// Such as `Avro schema 12`.
+    title: String,
+}
+
+/// A payload that a child has to decode.
+struct PendingPayload<'a> {
+    /// The index of its message.
+    message: usize,
+    side: Side,
+    schema: Rc<KnownSchema>,
+    data: Cow<'a, [u8]>,
+}
+
+/// The index of a message, one of its sides, and what has become of that.
+type Outcome = (usize, Side, Result<DecodedPayload, UndecodablePayload>);
 
 impl<'a> MessageDecoder<'a> {
     /// A decoder that has fetched nothing yet. It keeps what it fetches, so users with different
@@ -55,23 +127,81 @@ impl<'a> MessageDecoder<'a> {
     /// Sets [`Payload::decoded`] for the key and the value of a message, if they name a schema.
     /// This can block for several seconds.
     pub fn decode(&self, topic: &str, message: &mut Message) {
-        if let Some(key) = &mut message.key {
-            let framed = by_header(&message.headers, KEY_HEADER, key)
-                .or_else(|| self.by_prefix(key, topic, "-value"));
-            key.decoded =
-                framed.map(|it| self.decode_payload(&self.keys, format!("{topic}-key"), key, &it));
-        }
-        if let Some(value) = &mut message.value {
-            let framed = by_header(&message.headers, VALUE_HEADER, value)
-                .or_else(|| self.by_prefix(value, topic, "-key"));
-            value.decoded = framed
-                .map(|it| self.decode_payload(&self.values, format!("{topic}-value"), value, &it));
-        }
+        self.decode_some(topic, std::slice::from_mut(message));
     }
 
-    /// The id at the start of a payload. `other_side` is the ending of the subjects that cannot be
-    /// meant.
-    fn by_prefix(&self, payload: &Payload, topic: &str, other_side: &str) -> Option<FramedMessage> {
+    /// Like [`MessageDecoder::decode`], for some of the first messages, at least one if there is
+    /// any. Returns how many. Their JSON has a bounded size, so use them before the next call.
+    pub fn decode_some(&self, topic: &str, messages: &mut [Message]) -> usize {
+        let mut outcomes = Vec::new();
+        let (pending, seen) = self.find_schemas(topic, messages, &mut outcomes);
+        let payloads = Vec::from_iter(pending.iter().map(|it| (&it.schema.resolved, &*it.data)));
+        let mut done = 0;
+        let mut end = payloads.len();
+        while done < end {
+            for result in self.workers.transcode(&Direction::Decode, &payloads[done..end]) {
+                let payload = &pending[done];
+                outcomes.push((payload.message, payload.side, self.finish(payload, result)));
+                done += 1;
+            }
+            // Only a value whose key is done remains for this call.
+            end = pending.partition_point(|later| later.message <= pending[done - 1].message);
+        }
+        let count = pending.get(done).map_or(seen, |next| next.message);
+        for (index, side, outcome) in outcomes {
+            if let Some(payload) = side.of_mut(&mut messages[index]) {
+                payload.decoded = Some(outcome);
+            }
+        }
+        count
+    }
+
+    /// The payloads that have a usable schema, in order. Those that name another go to `failed`.
+    /// Also returns how many messages it has looked at, which [`KNOWN_BYTES_MAX`] limits.
+    fn find_schemas<'m>(
+        &self,
+        topic: &str,
+        messages: &'m [Message],
+        failed: &mut Vec<Outcome>,
+    ) -> (Vec<PendingPayload<'m>>, usize) {
+        let mut known = BTreeMap::new();
+        let mut known_bytes = 0;
+        let mut pending = Vec::with_capacity(messages.len());
+        for (index, message) in messages.iter().enumerate() {
+            if known_bytes > KNOWN_BYTES_MAX {
+                return (pending, index);
+            }
+            for side in [Side::Key, Side::Value] {
+                let Some(payload) = side.of(message) else { continue };
+                let framed = by_header(&message.headers, side.header(), payload)
+                    .or_else(|| self.by_prefix(payload, topic, side));
+                let Some(FramedPayload { name, data }) = framed else { continue };
+                let schema = check_size(payload).and_then(|()| {
+                    let fetch = || {
+                        let schema = self.schema(topic, side, name)?;
+                        known_bytes += text_bytes(&schema.resolved);
+                        Ok(Rc::new(schema))
+                    };
+                    known.entry((side, name)).or_insert_with(fetch).clone()
+                });
+                match schema {
+                    Ok(schema) => {
+                        pending.push(PendingPayload { message: index, side, schema, data })
+                    }
+                    Err(why) => failed.push((index, side, Err(why))),
+                }
+            }
+        }
+        (pending, messages.len())
+    }
+
+    /// The id at the start of a payload.
+    fn by_prefix<'m>(
+        &self,
+        payload: &'m Payload,
+        topic: &str,
+        side: Side,
+    ) -> Option<FramedPayload<'m>> {
         let (id, data) = framing::split_id(&payload.bytes)?;
         // Each `long` from 0 to 2^56 begins like a payload with an id. So such a payload needs a
         // schema that was registered for its own topic.
@@ -79,41 +209,65 @@ impl<'a> MessageDecoder<'a> {
             let fetch = || self.source.subjects(id).map(Arc::from);
             let name = (SchemaName::Id(id), String::new());
             let subjects = lock(&self.subjects).get(&name, now(), fetch).ok()?;
+            let other_side = side.other().suffix();
             subjects.iter().find(|it| topic_of(it) == topic && !it.ends_with(other_side))?;
         }
-        Some(FramedMessage { name: SchemaName::Id(id), data: data.to_vec() })
+        Some(FramedPayload { name: SchemaName::Id(id), data: data.into() })
     }
 
-    fn decode_payload(
-        &self,
-        schemas: &Schemas,
-        subject: String,
-        payload: &Payload,
-        framed: &FramedMessage,
-    ) -> Result<DecodedPayload, UndecodablePayload> {
-        if payload.size > PAYLOAD_BYTES_MAX {
-            return Err(UndecodablePayload("only payloads of up to 1 MiB are decoded".into()));
-        } else if payload.is_cut() {
-            return Err(UndecodablePayload("only the beginning of the payload was read".into()));
+    fn cache(&self, side: Side) -> MutexGuard<'_, SchemaCache<Arc<ResolvedSchema>>> {
+        match side {
+            Side::Key => lock(&self.keys),
+            Side::Value => lock(&self.values),
         }
-        let name = framed.name;
-        let key = &(name, subject);
+    }
+
+    fn schema(
+        &self,
+        topic: &str,
+        side: Side,
+        name: SchemaName,
+    ) -> Result<KnownSchema, UndecodablePayload> {
+        let key = (name, [topic, side.suffix()].concat());
         let fetch = || resolve(&*self.source, &self.source.schema(name, &key.1)?).map(Arc::new);
-        let resolved = lock(schemas).get(key, now(), fetch).map_err(|why| {
+        let resolved = self.cache(side).get(&key, now(), fetch).map_err(|why| {
             UndecodablePayload(shortened(&format!("schema {name} cannot be used: {why}")))
         })?;
-        let schema = match resolved.format {
+        let title = match resolved.format {
             SchemaFormat::Avro => format!("Avro schema {name}"),
             SchemaFormat::Protobuf => format!("Protobuf schema {name}"),
             SchemaFormat::Json => format!("JSON Schema {name}"),
         };
-        let json = self.workers.decode(&resolved, &framed.data).map_err(|why| {
-            if matches!(why, Error::Limit) {
-                lock(schemas).refuse(key, SourceError::Refused(why.to_string()), now() + BAN_TIME);
+        Ok(KnownSchema { key, resolved, title })
+    }
+
+    /// Takes a child's result, and bans a schema that has ended its child.
+    fn finish(
+        &self,
+        payload: &PendingPayload<'_>,
+        result: Result<Vec<u8>, Error>,
+    ) -> Result<DecodedPayload, UndecodablePayload> {
+        let KnownSchema { key, title, .. } = &*payload.schema;
+        match result.and_then(|json| String::from_utf8(json).map_err(|_| Error::Limit)) {
+            Ok(json) => Ok(DecodedPayload { schema: title.clone(), json }),
+            Err(why) => {
+                if matches!(why, Error::Limit) {
+                    let refusal = SourceError::Refused(why.to_string());
+                    self.cache(payload.side).refuse(key, refusal, now() + BAN_TIME);
+                }
+                Err(UndecodablePayload(format!("{title} cannot read it: {why}")))
             }
-            UndecodablePayload(format!("{schema} cannot read it: {why}"))
-        })?;
-        Ok(DecodedPayload { schema, json })
+        }
+    }
+}
+
+fn check_size(payload: &Payload) -> Result<(), UndecodablePayload> {
+    if payload.size > PAYLOAD_BYTES_MAX {
+        Err(UndecodablePayload("only payloads of up to 1 MiB are decoded".into()))
+    } else if payload.is_cut() {
+        Err(UndecodablePayload("only the beginning of the payload was read".into()))
+    } else {
+        Ok(())
     }
 }
 
@@ -124,11 +278,15 @@ pub fn names_schema(message: &Message) -> bool {
         || message.headers.iter().any(|it| it.name == KEY_HEADER || it.name == VALUE_HEADER)
 }
 
-fn by_header(headers: &[Header], header_name: &str, payload: &Payload) -> Option<FramedMessage> {
+fn by_header<'m>(
+    headers: &[Header],
+    header_name: &str,
+    payload: &Payload,
+) -> Option<FramedPayload<'m>> {
     let header = headers.iter().rfind(|it| it.name == header_name)?;
     let value = header.value.as_ref().filter(|it| !it.is_cut())?;
     let (name, message_path) = framing::split_header(&value.bytes)?;
-    Some(FramedMessage { name, data: [message_path, &payload.bytes].concat() })
+    Some(FramedPayload { name, data: [message_path, &payload.bytes].concat().into() })
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

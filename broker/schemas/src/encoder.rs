@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use ringlog_registry::{RegisteredSchema, ResolvedSchema, SchemaFormat, SchemaId};
 
+use crate::child::Direction;
 use crate::format::invalid;
 use crate::source::resolve;
-use crate::{Error, SchemaSource, SchemaWorkers, framing};
+use crate::{Error, JOB_PAYLOADS_MAX, SchemaSource, SchemaWorkers, framing};
 
 /// Encodes JSON with one schema. It accepts the form that a
 /// [`MessageDecoder`](crate::MessageDecoder) writes.
@@ -14,7 +15,7 @@ pub struct MessageEncoder {
     workers: SchemaWorkers,
     id: SchemaId,
     schema: Arc<ResolvedSchema>,
-    message: Option<String>,
+    direction: Direction,
 }
 
 impl MessageEncoder {
@@ -37,16 +38,20 @@ impl MessageEncoder {
             workers,
             id: registered.id,
             schema,
-            message: message.map(String::from),
+            direction: Direction::Encode { message: message.map(String::from) },
         })
     }
 
-    /// The payload for one JSON value. It begins with the schema's id.
-    ///
-    /// # Errors
-    /// The value does not fit the schema, or the child has failed.
-    pub fn encode(&self, json: &str) -> Result<Vec<u8>, Error> {
-        let data = self.workers.encode(&self.schema, json, self.message.clone())?;
-        Ok(framing::with_id(self.id, &data))
+    /// The payloads for some of the first JSON values, at least one if there is any. Each begins
+    /// with the schema's id. A result is an error if its value does not fit the schema, or if the
+    /// child has failed.
+    pub fn encode_some<'a>(
+        &self,
+        values: impl Iterator<Item = &'a [u8]>,
+    ) -> Vec<Result<Vec<u8>, Error>> {
+        let values = values.take(JOB_PAYLOADS_MAX);
+        let payloads = Vec::from_iter(values.map(|json| (&self.schema, json)));
+        let results = self.workers.transcode(&self.direction, &payloads).into_iter();
+        results.map(|data| Ok(framing::with_id(self.id, &data?))).collect()
     }
 }

@@ -25,13 +25,31 @@ pub(crate) fn texts_with_one_meaning(
     SchemaTexts { stored, normalized, flaw: flaw.map(|it| it.0) }
 }
 
+/// Converts one payload, and appends the result to a buffer. After an error, the buffer may have a
+/// part of the result.
+pub(crate) type Converter<'a> = Box<dyn Fn(&[u8], &mut Vec<u8>) -> Result<(), InvalidInput> + 'a>;
+
 /// Converts between a schema's data and JSON. The data is all that follows the schema's id.
 pub(crate) trait SchemaCodec {
-    /// Returns one line of JSON, which `encode` accepts.
-    fn decode(&self, data: &[u8]) -> Result<String, InvalidInput>;
+    /// Prepares to turn data into one line of JSON, which the encoder accepts.
+    fn decoder(&self) -> Result<Converter<'_>, InvalidInput>;
 
     /// `message` names a message type of Protobuf. The default is the first one of the file.
-    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, InvalidInput>;
+    fn encoder(&self, message: Option<&str>) -> Result<Converter<'_>, InvalidInput>;
+
+    #[cfg(test)]
+    fn decode(&self, data: &[u8]) -> Result<String, InvalidInput> {
+        let mut json = Vec::new();
+        self.decoder()?(data, &mut json)?;
+        Ok(String::from_utf8(json).expect("JSON is text"))
+    }
+
+    #[cfg(test)]
+    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, InvalidInput> {
+        let mut data = Vec::new();
+        self.encoder(message)?(json.as_bytes(), &mut data)?;
+        Ok(data)
+    }
 }
 
 /// One reason why a reader's schema cannot read a writer's data.

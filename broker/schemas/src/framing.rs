@@ -15,7 +15,7 @@ const ID: u8 = 0;
 const GUID: u8 = 1;
 
 /// How a message names its schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaName {
     /// The number that the registry has given.
     Id(SchemaId),

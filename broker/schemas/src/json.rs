@@ -9,45 +9,66 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::Serializer;
 use serde_json::ser::Formatter;
-use serde_transcode::Transcoder;
+
+use crate::format::InvalidInput;
+use crate::tree::depth_of;
 
 /// The most bytes of JSON for one payload.
 const BYTES_MAX: usize = 4 << 20;
 /// The most objects and arrays around a value.
 const DEPTH_MAX: usize = 64;
 
-/// The JSON of `value`. Bytes become Base64, as in Protobuf's JSON mapping.
-pub(crate) fn write(value: &impl Serialize) -> serde_json::Result<String> {
-    let mut serializer =
-        Serializer::with_formatter(BoundedBuffer::default(), DepthLimit::default());
-    value.serialize(&mut serializer)?;
-    Ok(String::from_utf8_lossy(&serializer.into_inner().0).into_owned())
+/// Appends the JSON of `value` to `out`. Bytes become Base64, as in Protobuf's JSON mapping.
+pub(crate) fn append(out: &mut Vec<u8>, value: &impl Serialize) -> serde_json::Result<()> {
+    let buffer = BoundedBuffer { length_max: out.len() + BYTES_MAX, out };
+    value.serialize(&mut Serializer::with_formatter(buffer, DepthLimit::default()))
 }
 
-/// Checks that `data` is JSON, and returns it on one line. Numbers keep all their digits.
-pub(crate) fn compact(data: &[u8]) -> serde_json::Result<String> {
-    serde_json::from_slice::<IgnoredAny>(data)?;
+/// Checks that `data` is JSON, and appends it to `out` on one line. Numbers keep all their digits.
+pub(crate) fn append_on_one_line(data: &[u8], out: &mut Vec<u8>) -> Result<(), InvalidInput> {
+    serde_json::from_str::<IgnoredAny>(str::from_utf8(data).map_err(InvalidInput::new)?)?;
     check_limits(data)?;
-    // In valid JSON, these characters occur only between the tokens.
-    Ok(String::from_utf8_lossy(data).replace(['\n', '\r', '\t'], " "))
-}
-
-/// Fails if the JSON in `data` is too large or too deeply nested.
-fn check_limits(data: &[u8]) -> serde_json::Result<()> {
-    write(&Transcoder::new(&mut serde_json::Deserializer::from_slice(data)))?;
+    // In valid JSON, control characters occur only as white space between the tokens.
+    out.extend(data.iter().map(|byte| b' '.max(*byte)));
     Ok(())
 }
 
-#[derive(Default)]
-struct BoundedBuffer(Vec<u8>);
+/// Fails if the JSON in `data` is too large or too deeply nested.
+pub(crate) fn check_limits(data: &[u8]) -> Result<(), InvalidInput> {
+    if data.len() > BYTES_MAX {
+        return Err(InvalidInput::new(too_large()));
+    }
+    if depth_of(data) > DEPTH_MAX {
+        return Err(InvalidInput::new(too_deep()));
+    }
+    Ok(())
+}
 
-impl Write for BoundedBuffer {
+fn too_large() -> io::Error {
+    io::Error::other(format!("it has more than {} MiB as JSON", BYTES_MAX >> 20))
+}
+
+fn too_deep() -> io::Error {
+    io::Error::other(format!("it is nested more than {DEPTH_MAX} deep"))
+}
+
+struct BoundedBuffer<'a> {
+    out: &'a mut Vec<u8>,
+    length_max: usize,
+}
+
+impl Write for BoundedBuffer<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() + bytes.len() <= BYTES_MAX {
-            self.0.write(bytes)
-        } else {
-            Err(io::Error::other("it has more than 4 MiB as JSON"))
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.out.len() + bytes.len() > self.length_max {
+            return Err(too_large());
         }
+        self.out.extend_from_slice(bytes);
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -63,11 +84,7 @@ struct DepthLimit {
 impl DepthLimit {
     fn open<W: ?Sized + Write>(&mut self, out: &mut W, bracket: &[u8]) -> io::Result<()> {
         self.depth += 1;
-        if self.depth <= DEPTH_MAX {
-            out.write_all(bracket)
-        } else {
-            Err(io::Error::other(format!("it is nested more than {DEPTH_MAX} deep")))
-        }
+        if self.depth <= DEPTH_MAX { out.write_all(bracket) } else { Err(too_deep()) }
     }
 
     fn close<W: ?Sized + Write>(&mut self, out: &mut W, bracket: &[u8]) -> io::Result<()> {

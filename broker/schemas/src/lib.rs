@@ -20,11 +20,13 @@ mod child;
 mod decoder;
 mod encoder;
 mod format;
+mod frames;
 mod framing;
 #[cfg(test)]
 mod generated;
 mod json;
 mod json_schema;
+mod parsed_texts;
 mod protobuf;
 #[cfg(test)]
 mod rule_table;
@@ -38,7 +40,7 @@ pub use self::encoder::MessageEncoder;
 pub use self::format::InvalidInput;
 pub use self::framing::SchemaName;
 pub use self::source::{SchemaSource, SourceError};
-pub use self::workers::{SchemaWorkers, WORKERS_MAX};
+pub use self::workers::{JOB_PAYLOADS_MAX, SchemaWorkers, WORKERS_MAX};
 
 /// Why the work with a schema has failed.
 #[derive(Debug, thiserror::Error)]

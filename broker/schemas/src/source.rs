@@ -24,7 +24,7 @@ const FAILURES_MAX: usize = 20;
 /// A cache is emptied when it exceeds this many bytes.
 const CACHE_BYTES_MAX: usize = 8 << 20;
 /// The bytes that an entry of a cache takes in addition to its texts, roughly.
-const ENTRY_BYTES: usize = 256;
+pub(crate) const ENTRY_BYTES: usize = 256;
 
 /// A schema registry. Each call must limit its time and the size of its answer.
 pub trait SchemaSource: Send + Sync {

@@ -30,7 +30,7 @@ impl FromStr for Json {
     fn from_str(text: &str) -> Result<Json, InvalidInput> {
         let raw: &RawValue = serde_json::from_str(text)?;
         // This comes first, because building the tree reads the text once for each level.
-        if depth_of(text) > DEPTH_MAX {
+        if depth_of(text.as_bytes()) > DEPTH_MAX {
             return Err(invalid!("it is nested more than {DEPTH_MAX} deep"));
         }
         Json::from_raw(raw)
@@ -89,18 +89,18 @@ impl Json {
     }
 }
 
-/// The most objects and arrays that are open at once in valid JSON.
-fn depth_of(text: &str) -> usize {
-    let mut depth = 0;
+/// The most objects and arrays that are open at once. It has a meaning only for valid JSON.
+pub(crate) fn depth_of(text: &[u8]) -> usize {
+    let mut depth = 0_usize;
     let mut deepest = 0;
     let mut is_in_string = false;
-    let mut bytes = text.bytes();
+    let mut bytes = text.iter();
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),
             b'"' => is_in_string = !is_in_string,
             b'{' | b'[' if !is_in_string => depth += 1,
-            b'}' | b']' if !is_in_string => depth -= 1,
+            b'}' | b']' if !is_in_string => depth = depth.saturating_sub(1),
             _ => {}
         }
         deepest = deepest.max(depth);
@@ -112,6 +112,6 @@ fn depth_of(text: &str) -> usize {
 mod tests {
     #[test]
     fn brackets_in_strings_add_no_depth() {
-        assert_eq!(super::depth_of(r#"[{"]]]\"[[": "\\"}, [[1]]]"#), 3);
+        assert_eq!(super::depth_of(br#"[{"]]]\"[[": "\\"}, [[1]]]"#), 3);
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: without recent work, there is neither a child nor a thread.
 
 use std::borrow::Cow;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
@@ -11,17 +11,16 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use ringlog_client::now;
 use ringlog_registry::{
     self as registry, RegistryErrorCode, ResolvedSchema, SchemaParser, SchemaTexts,
 };
 use serde::de::DeserializeOwned;
 
-use crate::child::{COMMAND, WorkerJob};
+use crate::child::{COMMAND, Direction, RESULTS_BYTES_MAX, WorkerJob};
+use crate::parsed_texts::ParsedTexts;
 use crate::source::text_bytes;
-use crate::{Error, InvalidInput};
+use crate::{Error, InvalidInput, frames};
 
 /// The most children of one pool. While a hostile schema occupies one, the others go on.
 pub const WORKERS_MAX: usize = 4;
@@ -32,11 +31,18 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// A child ends when it has had no job for this long.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// The most bytes of a child's answer.
-const RESPONSE_BYTES_MAX: u64 = 16 << 20;
+const RESPONSE_BYTES_MAX: u64 = (16 << 20) + RESULTS_BYTES_MAX as u64;
+/// The most payloads of one job, and the bytes after which it takes no more. With these, the
+/// round trip costs little beside the work.
+pub const JOB_PAYLOADS_MAX: usize = 1024;
+const JOB_BYTES_MAX: usize = 256 << 10;
 /// A child drops its loaded schemas when their texts exceed this many bytes.
 const LOADED_BYTES_MAX: usize = 2 << 20;
 /// The most schemas that a child keeps. Each one in Protobuf has a copy of its standard imports.
 const LOADED_MAX: usize = 64;
+
+/// Data or JSON, with the schema that converts it.
+pub(crate) type SchemaPayload<'a> = (&'a Arc<ResolvedSchema>, &'a [u8]);
 
 /// A pool of child processes, which start when they are needed. Clones share the pool.
 #[derive(Clone, Default)]
@@ -46,6 +52,7 @@ pub struct SchemaWorkers(Arc<WorkerPool>);
 struct WorkerPool {
     state: Mutex<PoolState>,
     job_ended: Condvar,
+    parsed: Mutex<ParsedTexts>,
 }
 
 #[derive(Default)]
@@ -58,35 +65,49 @@ struct PoolState {
 }
 
 impl SchemaWorkers {
-    pub(crate) fn decode(
+    /// Converts some of the first payloads, at least one, and returns their results. How many
+    /// depends on their sizes and on those of the results, so the memory is bounded. An error that
+    /// is not [`Error::Invalid`] is the last result.
+    pub(crate) fn transcode(
         &self,
-        schema: &Arc<ResolvedSchema>,
-        data: &[u8],
-    ) -> Result<String, Error> {
-        self.with_worker(|worker| {
-            let slot = worker.load(schema)?;
-            worker.ask(&WorkerJob::Decode { slot, data: STANDARD.encode(data) })
-        })
-    }
-
-    pub(crate) fn encode(
-        &self,
-        schema: &Arc<ResolvedSchema>,
-        json: &str,
-        message: Option<String>,
-    ) -> Result<Vec<u8>, Error> {
-        let data: String = self.with_worker(|worker| {
-            let slot = worker.load(schema)?;
-            worker.ask(&WorkerJob::Encode { slot, json: json.into(), message })
-        })?;
-        Ok(STANDARD.decode(data).map_err(InvalidInput::new)?)
+        direction: &Direction,
+        payloads: &[SchemaPayload<'_>],
+    ) -> Vec<Result<Vec<u8>, Error>> {
+        if payloads.is_empty() {
+            return Vec::new();
+        }
+        let job = |payloads| self.with_worker(|worker| worker.transcode(direction, payloads));
+        match job(payloads) {
+            Ok(results) => return results,
+            Err(Error::Limit) if payloads.len() > 1 => {}
+            Err(error) => return vec![Err(error)],
+        }
+        // Only the payload that has ended the child may be blamed, so each gets its own job.
+        let mut results = Vec::new();
+        let mut bytes = 0;
+        for payload in payloads.chunks(1).take(JOB_PAYLOADS_MAX) {
+            match job(payload) {
+                Ok(result) => {
+                    bytes += result.iter().flatten().map(Vec::len).sum::<usize>();
+                    results.extend(result);
+                }
+                Err(error) => {
+                    results.push(Err(error));
+                    break;
+                }
+            }
+            if bytes >= RESULTS_BYTES_MAX {
+                break;
+            }
+        }
+        results
     }
 
     fn ask_for_registry<T: DeserializeOwned>(
         &self,
         job: &WorkerJob<'_>,
     ) -> Result<T, registry::Error> {
-        self.with_worker(|worker| worker.ask(job)).map_err(|error| {
+        self.with_worker(|worker| worker.ask(job, &[])).map_err(|error| {
             let (code, verdict) = match error {
                 Error::Invalid(_) => (RegistryErrorCode::InvalidSchema, "is invalid"),
                 Error::Limit => (RegistryErrorCode::TooLarge, "is refused"),
@@ -158,7 +179,13 @@ impl SchemaWorkers {
 
 impl SchemaParser for SchemaWorkers {
     fn parse(&mut self, schema: &ResolvedSchema) -> Result<SchemaTexts, registry::Error> {
-        self.ask_for_registry(&WorkerJob::Parse(Cow::Borrowed(schema)))
+        let parsed = || self.0.parsed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(texts) = parsed().get(schema) {
+            return Ok(texts);
+        }
+        let texts = self.ask_for_registry(&WorkerJob::Parse(Cow::Borrowed(schema)))?;
+        parsed().insert(schema, &texts);
+        Ok(texts)
     }
 
     fn check(
@@ -182,6 +209,8 @@ struct WorkerProcess {
     socket: BufReader<UnixStream>,
     /// The schemas in the child's slots.
     loaded: Vec<Arc<ResolvedSchema>>,
+    /// The attachment of the child's last answer.
+    results: Vec<u8>,
     used_at: Instant,
 }
 
@@ -199,39 +228,86 @@ impl WorkerProcess {
             child,
             socket: BufReader::new(ours),
             loaded: Vec::new(),
+            results: Vec::new(),
             used_at: now(),
         })
     }
 
-    /// Returns the schema's slot, and sends the schema if the child lacks it.
-    fn load(&mut self, schema: &Arc<ResolvedSchema>) -> Result<usize, Error> {
-        if let Some(slot) = self.loaded.iter().position(|it| it == schema) {
-            return Ok(slot);
+    /// Converts as many of the first payloads as one job allows.
+    fn transcode(
+        &mut self,
+        direction: &Direction,
+        payloads: &[SchemaPayload<'_>],
+    ) -> Result<Vec<Result<Vec<u8>, Error>>, Error> {
+        let mut sent = Vec::new();
+        let mut attachment = Vec::new();
+        for (schema, bytes) in payloads.iter().take(JOB_PAYLOADS_MAX) {
+            let known = self.slot_of(schema);
+            // Loading into full slots would drop the schemas of the earlier payloads.
+            let would_drop = known.is_none() && self.is_full() && !sent.is_empty();
+            if would_drop || attachment.len() >= JOB_BYTES_MAX {
+                break;
+            }
+            sent.push((known.map_or_else(|| self.load(schema), Ok)?, bytes.len()));
+            attachment.extend_from_slice(bytes);
         }
-        let bytes: usize = self.loaded.iter().map(|it| text_bytes(it)).sum();
-        if bytes > LOADED_BYTES_MAX || self.loaded.len() == LOADED_MAX {
+        let count = sent.len();
+        let job = WorkerJob::Transcode { direction: Cow::Borrowed(direction), payloads: sent };
+        let lengths: Vec<Result<usize, InvalidInput>> = self.ask(&job, &attachment)?;
+        if !(1..=count).contains(&lengths.len()) {
+            return Err(Error::Limit);
+        }
+        let mut rest = &self.results[..];
+        let mut results = Vec::with_capacity(lengths.len());
+        for length in lengths {
+            results.push(match length {
+                Ok(length) => Ok(rest.split_off(..length).ok_or(Error::Limit)?.to_vec()),
+                Err(why) => Err(why.into()),
+            });
+        }
+        Ok(results)
+    }
+
+    /// The slot in which the child has this schema.
+    fn slot_of(&mut self, schema: &Arc<ResolvedSchema>) -> Option<usize> {
+        let same = self.loaded.iter().position(|loaded| Arc::ptr_eq(loaded, schema));
+        same.or_else(|| {
+            let slot = self.loaded.iter().position(|loaded| loaded == schema)?;
+            // The next payload need not compare the texts.
+            self.loaded[slot] = Arc::clone(schema);
+            Some(slot)
+        })
+    }
+
+    fn is_full(&self) -> bool {
+        let bytes: usize = self.loaded.iter().map(|schema| text_bytes(schema)).sum();
+        bytes > LOADED_BYTES_MAX || self.loaded.len() == LOADED_MAX
+    }
+
+    /// Sends a schema to the child, and returns its slot.
+    fn load(&mut self, schema: &Arc<ResolvedSchema>) -> Result<usize, Error> {
+        if self.is_full() {
             self.loaded.clear();
         }
         let slot = self.loaded.len();
-        self.ask::<()>(&WorkerJob::Load { slot, schema: Cow::Borrowed(&**schema) })?;
+        self.ask::<()>(&WorkerJob::Load { slot, schema: Cow::Borrowed(&**schema) }, &[])?;
         self.loaded.push(Arc::clone(schema));
         Ok(slot)
     }
 
-    fn ask<T: DeserializeOwned>(&mut self, job: &WorkerJob<'_>) -> Result<T, Error> {
-        let response: Result<T, InvalidInput> = self.exchange(job).map_err(|_| Error::Limit)?;
+    fn ask<T: DeserializeOwned>(
+        &mut self,
+        job: &WorkerJob<'_>,
+        attachment: &[u8],
+    ) -> Result<T, Error> {
+        let response: Result<T, InvalidInput> =
+            frames::write(self.socket.get_mut(), job, attachment)
+                .and_then(|()| {
+                    frames::read(&mut self.socket, RESPONSE_BYTES_MAX, &mut self.results)
+                })
+                .map_err(|_| Error::Limit)?;
         self.used_at = now();
         Ok(response?)
-    }
-
-    fn exchange<T: DeserializeOwned>(&mut self, job: &WorkerJob<'_>) -> io::Result<T> {
-        let mut line = serde_json::to_vec(job)?;
-        line.push(b'\n');
-        self.socket.get_mut().write_all(&line)?;
-        line.clear();
-        self.socket.by_ref().take(RESPONSE_BYTES_MAX).read_until(b'\n', &mut line)?;
-        let response = line.strip_suffix(b"\n").ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok(serde_json::from_slice(response)?)
     }
 }
 

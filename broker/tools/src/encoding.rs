@@ -86,17 +86,70 @@ impl MessageEncoders {
     }
 
     /// Encodes the key and the value of a message. A null stays null.
-    pub fn encode(&self, message: NewMessage) -> Result<NewMessage> {
-        let key = encode(self.key.as_ref(), message.key).map_err(|it| it.about("key"))?;
-        let value = encode(self.value.as_ref(), message.value).map_err(|it| it.about("value"))?;
-        Ok(NewMessage { key, value, ..message })
+    ///
+    /// # Errors
+    /// One of them does not fit its schema, or the process for schemas has failed.
+    pub fn encode(&self, mut message: NewMessage) -> Result<NewMessage> {
+        let EncodedPrefix { failure, .. } = self.encode_some(std::slice::from_mut(&mut message));
+        failure.map_or(Ok(message), Err)
+    }
+
+    /// Like [`MessageEncoders::encode`], for some of the first messages. Without a failure, that is
+    /// at least one. The others stay as they are.
+    pub(crate) fn encode_some(&self, messages: &mut [NewMessage]) -> EncodedPrefix {
+        let mut prefix = EncodedPrefix { count: messages.len(), failure: None };
+        let keys = messages.iter().map(|message| message.key.as_deref());
+        let keys = prefix.encode(self.key.as_ref(), keys, "key");
+        let values = messages.iter().map(|message| message.value.as_deref());
+        let values = prefix.encode(self.value.as_ref(), values, "value");
+        let messages = &mut messages[..prefix.count];
+        let old_keys = messages.iter_mut().filter_map(|message| message.key.as_mut());
+        old_keys.zip(keys).for_each(|(old, new)| *old = new);
+        let old_values = messages.iter_mut().filter_map(|message| message.value.as_mut());
+        old_values.zip(values).for_each(|(old, new)| *old = new);
+        prefix
     }
 }
 
-fn encode(encoder: Option<&MessageEncoder>, payload: Option<Vec<u8>>) -> Result<Option<Vec<u8>>> {
-    let Some((encoder, bytes)) = encoder.zip(payload.as_ref()) else { return Ok(payload) };
-    let json = str::from_utf8(bytes).map_err(|_| Error::invalid("expected JSON in UTF-8"))?;
-    encoder.encode(json).map(Some).map_err(failure)
+/// How far [`MessageEncoders::encode_some`] has come.
+pub(crate) struct EncodedPrefix {
+    /// The number of messages that are encoded.
+    pub count: usize,
+    /// Why the next message cannot be encoded, if that is known.
+    pub failure: Option<Error>,
+}
+
+impl EncodedPrefix {
+    /// Encodes one side of the messages in the prefix, and shortens the prefix to those that are
+    /// done. Returns a payload for each of them that is not null, or none without an encoder.
+    fn encode<'a>(
+        &mut self,
+        encoder: Option<&MessageEncoder>,
+        payloads: impl Iterator<Item = Option<&'a [u8]>> + Clone,
+        side: &str,
+    ) -> Vec<Vec<u8>> {
+        let Some(encoder) = encoder else { return Vec::new() };
+        let payloads = payloads.take(self.count);
+        let mut results = encoder.encode_some(payloads.clone().flatten()).into_iter();
+        let mut encoded = Vec::with_capacity(results.len());
+        for (count, json) in payloads.enumerate() {
+            let Some(json) = json else { continue };
+            let failure = match results.next() {
+                Some(Ok(payload)) => {
+                    encoded.push(payload);
+                    continue;
+                }
+                Some(Err(_)) if str::from_utf8(json).is_err() => {
+                    Some(Error::invalid("expected JSON in UTF-8"))
+                }
+                Some(Err(why)) => Some(failure(why)),
+                None => None,
+            };
+            *self = EncodedPrefix { count, failure: failure.map(|error| error.about(side)) };
+            break;
+        }
+        encoded
+    }
 }
 
 fn failure(why: ringlog_schemas::Error) -> Error {

@@ -11,7 +11,7 @@ use ringlog_wire::frame::FRAME_BYTES_MAX;
 use ringlog_wire::text;
 
 use crate::connect::ConnectArgs;
-use crate::encoding::{EncodingArgs, MessageEncoders};
+use crate::encoding::{EncodedPrefix, EncodingArgs, MessageEncoders};
 use crate::line::MessageLine;
 use crate::names::TopicName;
 use crate::output::{json_line, say, warn};
@@ -175,7 +175,7 @@ impl ProduceArgs {
         message.key = self.key.clone().map(String::into_bytes).or(message.key);
         let headers = self.header.iter().cloned();
         message.headers.extend(headers.map(|(name, value)| (name, Some(value.into_bytes()))));
-        encoders.encode(message).map(InputLine::Message)
+        Ok(InputLine::Message(message))
     }
 }
 
@@ -196,7 +196,7 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
         Ok(line)
     };
     let mut count = 0;
-    let done = write(admin, &mut producer, args.input(&encoders), read, |written| {
+    let done = write(admin, &mut producer, &encoders, args.input(&encoders), read, |written| {
         count += written.iter().flatten().count();
         if args.json && !written.is_empty() {
             say(written.iter().map(json_line).collect::<String>().trim_end());
@@ -218,6 +218,7 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
 pub(crate) fn write(
     admin: &mut Admin,
     producer: &mut Producer,
+    encoders: &MessageEncoders,
     input: impl Read,
     mut read: impl FnMut(&mut dyn BufRead) -> Result<InputLine>,
     mut report: impl FnMut(&[Option<RecordMetadata>]),
@@ -227,6 +228,7 @@ pub(crate) fn write(
     }
     let mut input = BufReader::with_capacity(CHUNK_BYTES, input);
     let mut chunk = Vec::new();
+    let mut line_numbers = Vec::new();
     let mut chunk_bytes = 0;
     let mut number = 0_u64;
     loop {
@@ -235,6 +237,7 @@ pub(crate) fn write(
             InputLine::Message(message) => {
                 chunk_bytes += message.size();
                 chunk.push(message);
+                line_numbers.push(number);
                 true
             }
             InputLine::Blank | InputLine::Aborted => true,
@@ -244,14 +247,38 @@ pub(crate) fn write(
         if next == Ok(true) && chunk_bytes < CHUNK_BYTES && input.buffer().contains(&b'\n') {
             continue;
         }
-        let mut written = vec![None; chunk.len()];
-        let sent = producer.send(admin, &chunk, &mut |place, at| written[place] = Some(at));
-        report(&written);
-        sent?;
+        let mut start = 0;
+        while start < chunk.len() {
+            let EncodedPrefix { count, failure } = encode_chunk(encoders, &mut chunk[start..]);
+            let messages = &chunk[start..start + count];
+            let mut written = vec![None; count];
+            let sent = producer.send(admin, messages, &mut |place, at| written[place] = Some(at));
+            report(&written);
+            sent?;
+            start += count;
+            if let Some(error) = failure {
+                return Err(error.about(format_args!("line {}", line_numbers[start])));
+            }
+        }
         if !next.map_err(|error| error.about(format_args!("line {number}")))? {
             return Ok(());
         }
-        chunk = Vec::new();
+        chunk.clear();
+        line_numbers.clear();
         chunk_bytes = 0;
     }
+}
+
+/// Encodes messages until they fill a chunk. With its schema's defaults, a short line can become a
+/// large message.
+fn encode_chunk(encoders: &MessageEncoders, messages: &mut [NewMessage]) -> EncodedPrefix {
+    let mut done = EncodedPrefix { count: 0, failure: None };
+    let mut bytes = 0;
+    while done.count < messages.len() && done.failure.is_none() && bytes < CHUNK_BYTES {
+        let rest = &mut messages[done.count..];
+        let EncodedPrefix { count, failure } = encoders.encode_some(rest);
+        bytes += rest[..count].iter().map(NewMessage::size).sum::<usize>();
+        done = EncodedPrefix { count: done.count + count, failure };
+    }
+    done
 }

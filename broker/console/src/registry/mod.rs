@@ -362,12 +362,14 @@ impl RegistryService {
         question: ParserRequest,
     ) -> Result<(), Error> {
         if call.parser_share.get().is_none() {
-            // A question can have megabytes, and the rules will ask it again.
-            drop(question);
-            let _ = call
-                .parser_share
-                .set(self.parsers.share(RequestOwner::of(&call.user.subject)).await);
-            return Ok(());
+            let owner = || RequestOwner::of(&call.user.subject);
+            let Some(share) = self.parsers.try_share(owner()) else {
+                // A question can have megabytes, and the rules will ask it again.
+                drop(question);
+                let _ = call.parser_share.set(self.parsers.share(owner()).await);
+                return Ok(());
+            };
+            let _ = call.parser_share.set(share);
         }
         let call = call.clone();
         let mut workers = self.workers.clone();

@@ -43,12 +43,13 @@ impl<Owner: Eq + Hash> OwnerPermits<Owner> {
     }
 
     pub async fn acquire(&self, owner: Owner) -> OwnedSemaphorePermit {
-        let permits = {
-            let mut by_owner = lock(&self.by_owner);
-            by_owner.retain(|_, permits| Arc::strong_count(permits) > 1);
-            by_owner.entry(owner).or_insert_with(|| Arc::new(Semaphore::new(self.count))).clone()
-        };
-        permits.acquire_owned().await.expect("the semaphore is never closed")
+        self.of(owner).acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    fn of(&self, owner: Owner) -> Arc<Semaphore> {
+        let mut by_owner = lock(&self.by_owner);
+        by_owner.retain(|_, permits| Arc::strong_count(permits) > 1);
+        by_owner.entry(owner).or_insert_with(|| Arc::new(Semaphore::new(self.count))).clone()
     }
 }
 
@@ -69,6 +70,11 @@ impl ThreadPool {
     /// Waits for one of the owner's permits. Each owner has permits for half of the threads.
     pub async fn share(&self, owner: RequestOwner) -> OwnedSemaphorePermit {
         self.shares.acquire(owner).await
+    }
+
+    /// One of the owner's permits, if that needs no wait.
+    pub fn try_share(&self, owner: RequestOwner) -> Option<OwnedSemaphorePermit> {
+        self.shares.of(owner).try_acquire_owned().ok()
     }
 
     /// Runs `work` on one of the threads, unless its request has ended by then.

@@ -1,24 +1,56 @@
-//! Reads JSON as a value of a schema. A missing field gets its default. The name of a union's
+//! Writes JSON in Avro's binary encoding. A missing field gets its default. The name of a union's
 //! branch may always be given, and may be left out if the value fits only one branch.
 
 use std::collections::HashSet;
+use std::fmt;
 use std::str::FromStr;
 
+use apache_avro::Schema;
 use apache_avro::schema::{RecordSchema, UnionSchema};
-use apache_avro::types::Value;
-use apache_avro::{Decimal, Schema};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value as Json};
 
+use super::binary::{put_bytes, put_count, put_long};
 use super::decimal::DecimalDigits;
 use super::decode::names_branches;
 use super::library::{NamedTypes, default_of, short_name, type_name};
 use crate::format::{InvalidInput, invalid};
 
-pub(super) fn from_json(root: &Schema, json: &Json) -> Result<Value, InvalidInput> {
-    let types = NamedTypes::of(root);
-    JsonReader { types: &types, notation: JsonNotation::Data }.value(root, json, short_name(root))
+/// Appends the encoding of `json` to `out`. After an error, `out` may have a part of it.
+pub(super) fn from_json<'a>(
+    root: &'a Schema,
+    types: &'a NamedTypes<'a>,
+    json: &Json,
+    out: &mut Vec<u8>,
+) -> Result<(), InvalidInput> {
+    let encoder = JsonEncoder { types, notation: JsonNotation::Data };
+    // If the whole schema is `bytes`, Confluent's serializers write the bytes without their length.
+    if let Schema::Bytes | Schema::Decimal(_) = root
+        && let Some(bytes) = encoder.bytes(root, json, 0)
+    {
+        out.extend(bytes);
+        return Ok(());
+    }
+    encoder.value(root, json, Path::Root(root), out)
+}
+
+/// Where a value is. It becomes text only for an error.
+#[derive(Clone, Copy)]
+enum Path<'a> {
+    Root(&'a Schema),
+    Field(&'a Path<'a>, &'a str),
+    Item(&'a Path<'a>, usize),
+}
+
+impl fmt::Display for Path<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Path::Root(schema) => out.write_str(short_name(schema)),
+            Path::Field(parent, name) => write!(out, "{parent}.{name}"),
+            Path::Item(parent, index) => write!(out, "{parent}[{index}]"),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,30 +62,35 @@ enum JsonNotation {
 }
 
 #[derive(Clone, Copy)]
-struct JsonReader<'a> {
+struct JsonEncoder<'a> {
     types: &'a NamedTypes<'a>,
     notation: JsonNotation,
 }
 
-impl<'a> JsonReader<'a> {
-    fn value(self, schema: &'a Schema, json: &Json, path: &str) -> Result<Value, InvalidInput> {
+impl<'a> JsonEncoder<'a> {
+    fn value(
+        self,
+        schema: &'a Schema,
+        json: &Json,
+        path: Path<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), InvalidInput> {
         match (self.types.resolve(schema), json) {
             (Schema::Array(array), Json::Array(items)) => {
-                let items = items.iter().enumerate().map(|(index, item)| {
-                    self.value(&array.items, item, &format!("{path}[{index}]"))
-                });
-                items.collect::<Result<_, _>>().map(Value::Array)
+                put_block(items.iter().enumerate(), out, |(index, item), out| {
+                    self.value(&array.items, item, Path::Item(&path, index), out)
+                })
             }
             (Schema::Map(map), Json::Object(entries)) => {
-                let entries = entries.iter().map(|(key, value)| {
-                    Ok((key.clone(), self.value(&map.types, value, &format!("{path}.{key}"))?))
-                });
-                entries.collect::<Result<_, InvalidInput>>().map(Value::Map)
+                put_block(entries.iter(), out, |(key, value), out| {
+                    put_bytes(out, key.as_bytes());
+                    self.value(&map.types, value, Path::Field(&path, key), out)
+                })
             }
-            (Schema::Record(record), Json::Object(given)) => self.record(record, given, path),
-            (Schema::Union(union), _) => self.union(union, json, path),
+            (Schema::Record(record), Json::Object(given)) => self.record(record, given, path, out),
+            (Schema::Union(union), _) => self.union(union, json, path, out),
             (schema, _) => self
-                .scalar(schema, json)
+                .scalar(schema, json, out)
                 .ok_or_else(|| invalid!("{path}: expected {}, found {json}", expected(schema))),
         }
     }
@@ -62,77 +99,105 @@ impl<'a> JsonReader<'a> {
         self,
         record: &'a RecordSchema,
         given: &Map<String, Json>,
-        path: &str,
-    ) -> Result<Value, InvalidInput> {
-        let names: HashSet<_> = record.fields.iter().map(|it| &it.name).collect();
-        if self.notation == JsonNotation::Data
-            && let Some(unknown) = given.keys().find(|it| !names.contains(it))
-        {
-            return Err(invalid!("{path}.{unknown}: the schema has no such field"));
+        path: Path<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), InvalidInput> {
+        let defaults = JsonEncoder { notation: JsonNotation::Default, ..self };
+        let mut used = 0;
+        let written = record.fields.iter().try_for_each(|field| {
+            let path = Path::Field(&path, &field.name);
+            if let Some(json) = given.get(&field.name) {
+                used += 1;
+                return self.value(&field.schema, json, path, out);
+            }
+            match default_of(field) {
+                Some(default) => defaults.value(&field.schema, default, path, out),
+                None => Err(invalid!("{path}: it is missing, and has no default")),
+            }
+        });
+        // A misspelt name is the better explanation, also for a field that is missing.
+        if self.notation == JsonNotation::Data && used < given.len() {
+            let names: HashSet<_> = record.fields.iter().map(|field| &field.name).collect();
+            if let Some(unknown) = given.keys().find(|name| !names.contains(name)) {
+                return Err(invalid!("{path}.{unknown}: the schema has no such field"));
+            }
         }
-        let defaults = JsonReader { notation: JsonNotation::Default, ..self };
-        let mut values = Vec::new();
-        for field in &record.fields {
-            let path = format!("{path}.{}", field.name);
-            let value = match (given.get(&field.name), default_of(field)) {
-                (Some(json), _) => self.value(&field.schema, json, &path)?,
-                (None, Some(default)) => defaults.value(&field.schema, default, &path)?,
-                (None, None) => return Err(invalid!("{path}: it is missing, and has no default")),
-            };
-            values.push((field.name.clone(), value));
-        }
-        Ok(Value::Record(values))
+        written
     }
 
-    fn union(self, union: &'a UnionSchema, json: &Json, path: &str) -> Result<Value, InvalidInput> {
-        let names: Vec<_> = union.variants().iter().map(type_name).collect();
-        let branch = |index: usize, json: &Json| {
-            let value = self.value(&union.variants()[index], json, path);
-            value.map(|it| Value::Union(index as u32, Box::new(it)))
+    fn union(
+        self,
+        union: &'a UnionSchema,
+        json: &Json,
+        path: Path<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), InvalidInput> {
+        let names = || union.variants().iter().map(type_name);
+        let no_branch = || {
+            let names = Vec::from_iter(names()).join(", ");
+            invalid!("{path}: expected one of {names}, found {json}")
+        };
+        // A branch that does not fit leaves nothing behind.
+        let branch = |index: usize, json: &Json, out: &mut Vec<u8>| {
+            let start = out.len();
+            put_count(out, index);
+            self.value(&union.variants()[index], json, path, out)
+                .inspect_err(|_| out.truncate(start))
         };
         let named = || {
             let (name, json) = json.as_object().filter(|it| it.len() == 1)?.iter().next()?;
-            Some(branch(names.iter().position(|it| it == name)?, json))
+            Some((names().position(|known| known == name)?, json))
         };
-        let no_branch = || invalid!("{path}: expected one of {}, found {json}", names.join(", "));
-        let mut fitting = (0..names.len()).filter_map(|index| branch(index, json).ok());
+        let mut indexes = 0..union.variants().len();
 
-        if self.notation == JsonNotation::Default || json.is_null() {
-            return fitting.next().ok_or_else(no_branch);
+        if json.is_null() {
+            let null = names().position(|name| name == "null").ok_or_else(no_branch)?;
+            return branch(null, json, out);
+        } else if self.notation == JsonNotation::Default {
+            let fits = indexes.any(|index| branch(index, json, out).is_ok());
+            return if fits { Ok(()) } else { Err(no_branch()) };
         } else if !names_branches(union) {
-            let only = names.iter().position(|it| *it != "null").ok_or_else(no_branch)?;
-            return branch(only, json).or_else(|error| named().unwrap_or(Err(error)));
+            let only = names().position(|name| name != "null").ok_or_else(no_branch)?;
+            return branch(only, json, out).or_else(|error| match named() {
+                Some((index, json)) => branch(index, json, out),
+                None => Err(error),
+            });
+        } else if let Some((index, json)) = named() {
+            return branch(index, json, out);
         }
-        named().unwrap_or_else(|| match (fitting.next(), fitting.next()) {
-            (_, Some(Value::Union(index, _))) => Err(invalid!(
+        indexes.find(|index| branch(*index, json, out).is_ok()).ok_or_else(no_branch)?;
+        match indexes.find(|index| branch(*index, json, &mut Vec::new()).is_ok()) {
+            None => Ok(()),
+            Some(second) => Err(invalid!(
                 "{path}: several branches fit, so name one, as in {{\"{}\": ...}}",
-                names[index as usize]
+                type_name(&union.variants()[second])
             )),
-            (first, _) => first.ok_or_else(no_branch),
-        })
+        }
     }
 
-    fn scalar(self, schema: &Schema, json: &Json) -> Option<Value> {
-        Some(match schema {
-            Schema::Null if json.is_null() => Value::Null,
-            Schema::Boolean => Value::Boolean(json.as_bool()?),
-            Schema::Int => Value::Int(json.as_i64()?.try_into().ok()?),
-            Schema::Long => Value::Long(json.as_i64()?),
-            Schema::Float => Value::Float(self.float(json)?),
-            Schema::Double => Value::Double(self.float(json)?),
-            Schema::String => Value::String(json.as_str()?.into()),
-            Schema::Bytes => Value::Bytes(self.bytes(schema, json, 0)?),
-            Schema::Decimal(_) => Value::Decimal(Decimal::new(self.bytes(schema, json, 0)?).ok()?),
+    /// Returns `None` if the value does not fit.
+    fn scalar(self, schema: &Schema, json: &Json, out: &mut Vec<u8>) -> Option<()> {
+        match schema {
+            Schema::Null => json.as_null()?,
+            Schema::Boolean => out.push(json.as_bool()?.into()),
+            Schema::Int => put_long(out, i32::try_from(json.as_i64()?).ok()?.into()),
+            Schema::Long => put_long(out, json.as_i64()?),
+            Schema::Float => out.extend(self.float::<f32>(json)?.to_le_bytes()),
+            Schema::Double => {
+                out.extend(json.as_f64().or_else(|| self.float(json))?.to_le_bytes());
+            }
+            Schema::String => put_bytes(out, json.as_str()?.as_bytes()),
+            Schema::Bytes | Schema::Decimal(_) => put_bytes(out, &self.bytes(schema, json, 0)?),
             Schema::Fixed(fixed) => {
                 let bytes = self.bytes(schema, json, fixed.size);
-                Value::Fixed(fixed.size, bytes.filter(|it| it.len() == fixed.size)?)
+                out.extend(bytes.filter(|bytes| bytes.len() == fixed.size)?);
             }
-            Schema::Enum(it) => {
-                let index = it.symbols.iter().position(|symbol| json == symbol)?;
-                Value::Enum(index as u32, it.symbols[index].clone())
+            Schema::Enum(symbols) => {
+                put_count(out, symbols.symbols.iter().position(|symbol| json == symbol)?);
             }
             _ => return None,
-        })
+        }
+        Some(())
     }
 
     /// Reads the number from its digits, because narrowing an `f64` would round a second time.
@@ -156,6 +221,22 @@ impl<'a> JsonReader<'a> {
             (JsonNotation::Data, None) => STANDARD.decode(text).ok(),
         }
     }
+}
+
+/// Writes the items of an array or a map as one block, and then the empty block that ends it.
+fn put_block<T>(
+    items: impl ExactSizeIterator<Item = T>,
+    out: &mut Vec<u8>,
+    mut put: impl FnMut(T, &mut Vec<u8>) -> Result<(), InvalidInput>,
+) -> Result<(), InvalidInput> {
+    if items.len() > 0 {
+        put_count(out, items.len());
+    }
+    for item in items {
+        put(item, out)?;
+    }
+    put_count(out, 0);
+    Ok(())
 }
 
 fn expected(schema: &Schema) -> String {

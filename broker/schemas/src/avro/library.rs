@@ -9,22 +9,17 @@
 use std::collections::BTreeMap;
 use std::sync::Once;
 
-use apache_avro::error::Details;
 use apache_avro::schema::{RecordField, ResolvedSchema};
 use apache_avro::validator::{
     self, EnumSymbolNameValidator, RecordFieldNameValidator, SchemaNameValidator,
 };
-use apache_avro::{AvroResult, Schema, util};
+use apache_avro::{AvroResult, Schema};
 use serde_json::{Map, Value};
 
 use super::decimal::DecimalDigits;
 use super::document::split_name;
-use crate::format::{InvalidInput, invalid};
+use crate::format::InvalidInput;
 
-/// The most memory for one decoded value, in bytes.
-const VALUE_BYTES_MAX: usize = 64 << 20;
-/// The most types around a decoded value. An optional record counts up to 3 times.
-const VALUE_DEPTH_MAX: usize = 256;
 /// The property that holds a field's default.
 const DEFAULT: &str = "field-default";
 /// The property that holds the aliases of a type or a field.
@@ -34,8 +29,6 @@ const ALIASES: &str = "other-names";
 pub(super) fn parse(schema: &Value) -> Result<Schema, InvalidInput> {
     static CONFIGURE: Once = Once::new();
     CONFIGURE.call_once(|| {
-        util::max_allocation_bytes(VALUE_BYTES_MAX);
-        util::max_decode_recursion_depth(VALUE_DEPTH_MAX);
         assert!(validator::set_schema_name_validator(Box::new(AnyName)).is_ok());
         assert!(validator::set_record_field_name_validator(Box::new(AnyName)).is_ok());
         assert!(validator::set_enum_symbol_name_validator(Box::new(AnyName)).is_ok());
@@ -103,11 +96,7 @@ impl EnumSymbolNameValidator for AnyName {
 
 impl From<apache_avro::Error> for InvalidInput {
     fn from(error: apache_avro::Error) -> InvalidInput {
-        match error.details() {
-            Details::MemoryAllocation { .. } => invalid!("it needs over {VALUE_BYTES_MAX} bytes"),
-            Details::DecodeRecursionLimit { .. } => invalid!("it is nested too deeply"),
-            _ => InvalidInput::new(error),
-        }
+        InvalidInput::new(error)
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! The JSON in these tables has ' in place of ".
 
+use apache_avro::reader::datum::GenericDatumReader;
+use apache_avro::writer::datum::GenericDatumWriter;
 use ringlog_registry::SchemaFormat;
 
 use super::AvroSchema;
@@ -207,6 +209,49 @@ fn json_may_leave_out_only_what_the_schema_decides() {
 fn data_that_is_wrong_or_huge_is_refused() {
     let decode = |schema: &str, data: &[u8]| parse(schema).unwrap().decode(data);
     refuses(decode("'int'", b"\x00abc"), "3 bytes are left over");
-    refuses(decode("'string'", b"\x08Os"), "Failed to read");
-    refuses(decode("{'type':'array','items':'null'}", b"\xfe\xff\xff\x7f\x00"), "needs over");
+    refuses(decode("'string'", b"\x08Os"), "it ends too early");
+    refuses(decode("{'type':'array','items':'null'}", b"\xfe\xff\xff\x7f\x00"), "more than 4 MiB");
+    refuses(decode(&record(NEXT), &[2; 100_000]), "nested more than 64 deep");
+    refuses(decode("'boolean'", b"\x02"), "2 is no boolean");
+    refuses(decode("'int'", b"\x80\x80\x80\x80\x10"), "2147483648 is no int");
+    refuses(decode("'long'", &[0xff; 11]), "a number is too long");
+    refuses(decode("'string'", b"\x01"), "-1 is no length");
+    refuses(decode("'string'", b"\x02\xff"), "not UTF-8");
+    refuses(decode(EVENT, b"\x06"), "no symbol or branch with the index 3");
+}
+
+#[test]
+fn the_binary_encoding_is_that_of_the_library() {
+    let fields = "{'name':'longs','type':{'type':'array','items':'long'}},\
+        {'name':'ints','type':{'type':'map','values':'int'}},\
+        {'name':'none','type':{'type':'array','items':'string'}},\
+        {'name':'size','type':{'type':'enum','name':'E','symbols':['S','M']}},\
+        {'name':'text','type':['string','null']},{'name':'no','type':['string','null']},\
+        {'name':'double','type':'double'},{'name':'float','type':'float'}";
+    let text = json(&format!(
+        "{{'longs':[0,-1,63,64,-65,{},{}],'ints':{{'ä':{}}},'none':[],'size':'M','text':'{}',\
+         'no':null,'double':0.1,'float':-2.5}}",
+        i64::MIN,
+        i64::MAX,
+        i32::MIN,
+        "x".repeat(200),
+    ));
+    let schema = parse(&record(fields)).unwrap();
+    let data = schema.encode(&text, None).unwrap();
+    let reader = GenericDatumReader::builder(&schema.root).build().unwrap();
+    let value = reader.read_value(&mut &data[..]).unwrap();
+    let expected: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(serde_json::Value::try_from(value.clone()).unwrap(), expected);
+    let writer = GenericDatumWriter::builder(&schema.root).build().unwrap();
+    assert_eq!(writer.write_value_to_vec(value).unwrap(), data);
+    assert_eq!(schema.decode(&data).unwrap(), text);
+    for length in 0..data.len() {
+        refuses(schema.decode(&data[..length]), "ends too early");
+    }
+}
+
+#[test]
+fn items_may_come_in_several_blocks_that_name_their_size() {
+    let schema = parse("{'type':'array','items':'int'}").unwrap();
+    assert_eq!(schema.decode(b"\x03\x04\x02\x04\x02\x06\x00").unwrap(), "[1,2,3]");
 }

@@ -18,7 +18,8 @@ use serde_json::Value;
 
 use self::graph::{MAIN_URL, SchemaGraph};
 use crate::format::{
-    Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid, texts_with_one_meaning,
+    Converter, Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid,
+    texts_with_one_meaning,
 };
 use crate::json;
 use crate::tree::Json;
@@ -50,19 +51,22 @@ impl ParsedSchema for JsonSchema {
 }
 
 impl SchemaCodec for JsonSchema {
-    fn decode(&self, data: &[u8]) -> Result<String, InvalidInput> {
-        Ok(json::compact(data)?)
+    fn decoder(&self) -> Result<Converter<'_>, InvalidInput> {
+        Ok(Box::new(json::append_on_one_line))
     }
 
-    fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>, InvalidInput> {
+    fn encoder(&self, _message: Option<&str>) -> Result<Converter<'_>, InvalidInput> {
         let validator = self.validator.get_or_init(|| JsonValidator::new(&self.graph));
         let validator = validator.as_ref().map_err(InvalidInput::clone)?;
-        let value: Value = serde_json::from_str(json)?;
-        validator.schemas.validate(&value, validator.main).map_err(|error| {
-            let causes: Vec<_> = error.causes.iter().map(ToString::to_string).collect();
-            on_one_line(&causes.join("; "))
-        })?;
-        Ok(json.into())
+        Ok(Box::new(|text, out| {
+            let value: Value = serde_json::from_slice(text)?;
+            validator.schemas.validate(&value, validator.main).map_err(|error| {
+                let causes: Vec<_> = error.causes.iter().map(ToString::to_string).collect();
+                on_one_line(&causes.join("; "))
+            })?;
+            out.extend_from_slice(text);
+            Ok(())
+        }))
     }
 }
 

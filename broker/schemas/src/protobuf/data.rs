@@ -3,6 +3,7 @@
 //! The data begins with the path to its message type: a count and that many indexes, all as zigzag
 //! varints. Each index selects a nested type, and an empty path stands for the file's first type.
 
+use memchr::memmem;
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{
@@ -11,31 +12,22 @@ use prost_reflect::{
 use serde::{Serialize, Serializer};
 
 use super::{ProtobufSchema, decimals};
-use crate::format::{InvalidInput, SchemaCodec, invalid};
+use crate::format::{Converter, InvalidInput, SchemaCodec, invalid};
 use crate::json;
 use crate::tree::Json;
 
 impl SchemaCodec for ProtobufSchema {
-    fn decode(&self, mut data: &[u8]) -> Result<String, InvalidInput> {
-        let kind = read_path(&self.linked_file()?, &mut data)
-            .ok_or_else(|| invalid!("it names a message type that the schema lacks"))?;
-        let message = DynamicMessage::decode(kind.clone(), data).map_err(|error| {
-            // The text begins with the path of every enclosing field, and ends with the cause.
-            InvalidInput::new(error.to_string().rsplit(": ").next().unwrap_or_default())
-        })?;
-        if let Some(field) = message.unknown_fields().next() {
-            return Err(invalid!("the schema has no field with the number {}", field.number()));
-        }
-        let mut json = json::write(&MessageAsJson(&message))?;
-        if json.contains("null") {
-            let mut tree: Json = json.parse()?;
-            restore_floats(&mut tree, &Value::Message(message));
-            json = json::write(&tree)?;
-        }
-        decimals::convert(json, &kind, decimals::to_digits)
+    fn decoder(&self) -> Result<Converter<'_>, InvalidInput> {
+        let file = self.linked_file()?;
+        let has_decimals = decimals::is_known(&file);
+        Ok(Box::new(move |mut data, out| {
+            let kind = read_path(&file, &mut data)
+                .ok_or_else(|| invalid!("it names a message type that the schema lacks"))?;
+            decode(kind, has_decimals, data, out)
+        }))
     }
 
-    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, InvalidInput> {
+    fn encoder(&self, message: Option<&str>) -> Result<Converter<'_>, InvalidInput> {
         let file = self.linked_file()?;
         let mut kinds = file.parent_pool().all_messages().filter(|it| it.parent_file() == file);
         let kind = match message {
@@ -44,15 +36,66 @@ impl SchemaCodec for ProtobufSchema {
                 .ok_or_else(|| invalid!("the schema has no message type {name}"))?,
             None => kinds.next().ok_or_else(|| invalid!("the schema has no message type"))?,
         };
-        let json = json::compact(json.as_bytes())?;
-        let json = decimals::convert(json, &kind, decimals::from_digits)?;
-        let mut data = path_of(&kind);
-        let mut input = serde_json::Deserializer::from_str(&json);
-        let message = DynamicMessage::deserialize(kind, &mut input)?;
-        data.extend(message.encode_to_vec());
-        check_required(&Value::Message(message))?;
-        Ok(data)
+        let has_decimals = decimals::is_known(&file);
+        let is_required = |kind: MessageDescriptor| kind.fields().any(|field| field.is_required());
+        let has_required = file.parent_pool().all_messages().any(is_required);
+        let path = path_of(&kind);
+        Ok(Box::new(move |text, out| {
+            let message = parse(&kind, has_decimals, text)?;
+            out.extend_from_slice(&path);
+            message.encode_raw(out);
+            if has_required { check_required(&Value::Message(message)) } else { Ok(()) }
+        }))
     }
+}
+
+fn decode(
+    kind: MessageDescriptor,
+    has_decimals: bool,
+    data: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), InvalidInput> {
+    let message = DynamicMessage::decode(kind, data).map_err(|error| {
+        // The text begins with the path of every enclosing field, and ends with the cause.
+        InvalidInput::new(error.to_string().rsplit(": ").next().unwrap_or_default())
+    })?;
+    if let Some(field) = message.unknown_fields().next() {
+        return Err(invalid!("the schema has no field with the number {}", field.number()));
+    }
+    let start = out.len();
+    json::append(out, &MessageAsJson(&message))?;
+    let has_null = memmem::find(&out[start..], b"null").is_some();
+    if !has_null && !has_decimals {
+        return Ok(());
+    }
+    let mut tree = tree_of(&out.split_off(start))?;
+    let kind = message.descriptor();
+    restore_floats(&mut tree, &Value::Message(message));
+    decimals::convert(&mut tree, &kind, decimals::to_digits)?;
+    Ok(json::append(out, &tree)?)
+}
+
+fn parse(
+    kind: &MessageDescriptor,
+    has_decimals: bool,
+    text: &[u8],
+) -> Result<DynamicMessage, InvalidInput> {
+    json::check_limits(text)?;
+    let mut converted = Vec::new();
+    if has_decimals {
+        let mut tree = tree_of(text)?;
+        decimals::convert(&mut tree, kind, decimals::from_digits)?;
+        json::append(&mut converted, &tree)?;
+    }
+    let text = if has_decimals { &converted } else { text };
+    let mut input = serde_json::Deserializer::from_slice(text);
+    let message = DynamicMessage::deserialize(kind.clone(), &mut input)?;
+    input.end()?;
+    Ok(message)
+}
+
+fn tree_of(text: &[u8]) -> Result<Json, InvalidInput> {
+    Ok(str::from_utf8(text).map_err(InvalidInput::new)?.parse()?)
 }
 
 impl ProtobufSchema {

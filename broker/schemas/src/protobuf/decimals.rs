@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bigdecimal::BigDecimal;
 use bigdecimal::num_bigint::BigInt;
-use prost_reflect::{Kind, MessageDescriptor};
+use prost_reflect::{FileDescriptor, Kind, MessageDescriptor};
 use serde::{Deserialize, Serialize};
 
 use crate::format::{InvalidInput, invalid};
@@ -27,23 +27,19 @@ struct DecimalFields {
 /// Turns the JSON of one decimal into its other form.
 type Change = fn(&str) -> Result<String, InvalidInput>;
 
-/// Applies `change` to each decimal in `json`, which is a message of this kind.
-pub(super) fn convert(
-    json: String,
-    kind: &MessageDescriptor,
-    change: Change,
-) -> Result<String, InvalidInput> {
-    if kind.parent_pool().get_message_by_name(NAME).is_none() {
-        return Ok(json);
-    }
-    let mut tree = json.parse()?;
-    visit(&mut tree, kind, change)?;
-    Ok(crate::json::write(&tree)?)
+/// Whether the messages of a file can have decimals.
+pub(super) fn is_known(file: &FileDescriptor) -> bool {
+    file.parent_pool().get_message_by_name(NAME).is_some()
 }
 
-fn visit(json: &mut Json, kind: &MessageDescriptor, change: Change) -> Result<(), InvalidInput> {
+/// Applies `change` to each decimal in `json`, which is a message of this kind.
+pub(super) fn convert(
+    json: &mut Json,
+    kind: &MessageDescriptor,
+    change: Change,
+) -> Result<(), InvalidInput> {
     if let Json::Array(items) = json {
-        items.iter_mut().try_for_each(|item| visit(item, kind, change))?;
+        items.iter_mut().try_for_each(|item| convert(item, kind, change))?;
     } else if kind.full_name() == NAME {
         let text = serde_json::to_string(json)?;
         if text != "null" && text.len() <= JSON_BYTES_MAX {
@@ -54,7 +50,7 @@ fn visit(json: &mut Json, kind: &MessageDescriptor, change: Change) -> Result<()
             let name = if kind.is_map_entry() { "value" } else { name.as_str() };
             let field = kind.get_field_by_name(name).or_else(|| kind.get_field_by_json_name(name));
             if let Some(Kind::Message(kind)) = field.map(|it| it.kind()) {
-                visit(value, &kind, change)?;
+                convert(value, &kind, change)?;
             }
         }
     }

@@ -8,6 +8,7 @@ use ringlog_wire::text;
 
 use super::connect::ServerArgs;
 use super::parse_bool;
+use crate::encoding::MessageEncoders;
 use crate::produce::{self, Codec, InputLine};
 
 /// The flags of `kafka-console-producer`.
@@ -60,5 +61,6 @@ pub fn run(args: &ProducerArgs) -> Result<()> {
         let Some(line) = produce::read_line(input, false)? else { return Ok(InputLine::End) };
         produce::split_line(line, separator)
     };
-    produce::write(admin, &mut producer, text::reader(io::stdin()), read, |_| {})
+    let plain = MessageEncoders::default();
+    produce::write(admin, &mut producer, &plain, text::reader(io::stdin()), read, |_| {})
 }
