@@ -7,8 +7,10 @@ use ringlog_wire::api::list_offsets::{
     ListOffsetsTopic,
 };
 
+use crate::batching::ByName;
 use crate::error::{Error, Result, check_topic};
 use crate::handle::{Admin, BACKOFF, PartitionKey, by_topic, name_of, now};
+use crate::member::Assignment;
 
 /// How often the leaders are asked at most. A report should rather have a gap than wait for a
 /// broker that is down.
@@ -56,6 +58,27 @@ impl Admin {
             offsets.insert(index, offset?);
         }
         Ok(offsets)
+    }
+
+    /// Like [`Admin::list_offsets`], for partitions of many topics that [`Admin::layout`] has named.
+    pub fn list_offsets_of(
+        &mut self,
+        partitions: &Assignment,
+        timestamp: i64,
+    ) -> ByName<BTreeMap<i32, i64>> {
+        let mut keys = Vec::new();
+        for (topic, indexes) in partitions {
+            keys.extend(indexes.iter().map(|index| (topic.clone(), *index)));
+        }
+        let mut topics = ByName::new();
+        for ((topic, index), offset) in self.offsets(&keys, timestamp, false) {
+            match (topics.entry(topic).or_insert(Ok(BTreeMap::new())), offset) {
+                (Ok(offsets), Ok(offset)) => _ = offsets.insert(index, offset),
+                (result @ Ok(_), Err(error)) => *result = Err(error),
+                (Err(_), _) => {}
+            }
+        }
+        topics
     }
 
     /// The high watermarks of all partitions of the named topics, by topic and in the order of the

@@ -18,9 +18,10 @@ use ringlog_wire::api::offset_delete::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result, only};
 use crate::group::{GroupDescription, check_group};
 use crate::handle::{Admin, PartitionKey, by_topic};
+use crate::offsets::OffsetBounds;
 
 /// The versions that take the names of topics.
 pub(crate) const OFFSET_COMMIT: Api = Api { max: 9, ..offset_commit::API };
@@ -84,6 +85,41 @@ pub struct ResetPartition {
     pub end_offset: i64,
 }
 
+/// What a reset needs to know of a partition's log.
+#[derive(Clone, Copy)]
+struct LogPositions {
+    bounds: OffsetBounds,
+    /// The first offset at the target's time, or -1 if there is none.
+    at_time: i64,
+}
+
+fn new_offset(
+    (topic, partition): PartitionKey,
+    committed: Option<i64>,
+    LogPositions { bounds, at_time }: LogPositions,
+    target: ResetTarget,
+) -> Result<ResetPartition> {
+    let wanted = match (target, committed) {
+        (ResetTarget::Earliest, _) => bounds.start,
+        (ResetTarget::Latest, _) => bounds.end,
+        (ResetTarget::Offset(offset), _) => offset,
+        (ResetTarget::Time(_), _) => bounds.found_or_end(at_time),
+        (ResetTarget::Shift(by), Some(committed)) => committed.saturating_add(by),
+        (ResetTarget::Shift(_), None) => {
+            let why = format!("{topic}-{partition} has no committed offset to shift");
+            return Err(Error::invalid(why));
+        }
+    };
+    Ok(ResetPartition {
+        topic,
+        partition,
+        committed,
+        new_offset: bounds.nearest(wanted),
+        start_offset: bounds.start,
+        end_offset: bounds.end,
+    })
+}
+
 impl Admin {
     /// Works out a reset of the `chosen` partitions, or of all partitions for which the group has
     /// committed an offset. This changes nothing.
@@ -101,66 +137,79 @@ impl Admin {
             Err(error) if error.kind == ErrorKind::NotFound && !chosen.is_empty() => None,
             group => Some(group?),
         };
-        let commits = group.iter().flat_map(|group| &group.partitions);
-        let commits: BTreeMap<PartitionKey, i64> = commits
-            .filter_map(|it| Some(((it.topic.clone(), it.partition), it.committed?)))
-            .collect();
-        let mut keys: BTreeSet<_> = commits.keys().filter(|_| chosen.is_empty()).cloned().collect();
-        for PartitionSelection { topic, partitions } in chosen {
-            keys.extend(self.partitions(topic, partitions)?);
-        }
-        if keys.is_empty() {
-            return Err(Error::invalid(format!("group {name} has no offsets. Name a topic")));
-        }
-        let keys = Vec::from_iter(keys);
-        Ok(ResetPlan {
-            group: name.into(),
-            is_new: group.is_none(),
-            is_share: group.as_ref().is_some_and(GroupDescription::is_share),
-            members: group.map_or(0, |group| group.members.len()),
-            partitions: self.retrying(|admin| admin.new_offsets(&keys, &commits, target))?,
-        })
+        only(self.plan_resets(&[(name, group.as_ref())], chosen, target)?)
     }
 
-    fn new_offsets(
+    /// Like [`Admin::plan_reset`], for many groups. Each has its description if it exists.
+    ///
+    /// # Errors
+    /// As for [`Admin::plan_reset`], for any of the groups.
+    pub fn plan_resets(
+        &mut self,
+        groups: &[(&str, Option<&GroupDescription>)],
+        chosen: &[PartitionSelection],
+        target: ResetTarget,
+    ) -> Result<Vec<ResetPlan>> {
+        let mut chosen_keys = BTreeSet::new();
+        for PartitionSelection { topic, partitions } in chosen {
+            chosen_keys.extend(self.partitions(topic, partitions)?);
+        }
+        let mut commits = Vec::new();
+        for (name, group) in groups {
+            let known = group.iter().flat_map(|group| &group.partitions);
+            let known =
+                known.filter_map(|it| Some(((it.topic.clone(), it.partition), it.committed?)));
+            let known = BTreeMap::from_iter(known);
+            let moved: Vec<_> = if chosen.is_empty() {
+                known.into_iter().map(|(key, committed)| (key, Some(committed))).collect()
+            } else {
+                chosen_keys.iter().map(|key| (key.clone(), known.get(key).copied())).collect()
+            };
+            if moved.is_empty() {
+                return Err(Error::invalid(format!("group {name} has no offsets. Name a topic")));
+            }
+            commits.push(moved);
+        }
+        let keys = BTreeSet::from_iter(commits.iter().flatten().map(|(key, _)| key));
+        let keys = Vec::from_iter(keys.into_iter().cloned());
+        let logs = self.retrying(|admin| admin.log_positions(&keys, target))?;
+        let mut plans = Vec::new();
+        for ((name, group), commits) in groups.iter().zip(commits) {
+            let partitions = commits.into_iter().map(|(key, committed)| {
+                let log = logs[&key];
+                new_offset(key, committed, log, target)
+            });
+            plans.push(ResetPlan {
+                group: name.to_string(),
+                is_new: group.is_none(),
+                is_share: group.is_some_and(GroupDescription::is_share),
+                members: group.map_or(0, |group| group.members.len()),
+                partitions: partitions.collect::<Result<_>>()?,
+            });
+        }
+        Ok(plans)
+    }
+
+    fn log_positions(
         &mut self,
         keys: &[PartitionKey],
-        commits: &BTreeMap<PartitionKey, i64>,
         target: ResetTarget,
-    ) -> Result<Vec<ResetPartition>> {
+    ) -> Result<BTreeMap<PartitionKey, LogPositions>> {
         let topics = by_topic(keys.iter().map(|key| (&key.0, ()))).map(|(name, _)| name);
         self.metadata(Some(&topics.collect::<Vec<_>>()))?;
         // The ends are read first, so that a message that arrives in between is not passed over.
         let bounds = self.bounds(keys, false);
-        let at_time = match target {
+        let mut at_time = match target {
             ResetTarget::Time(time) => self.offsets(keys, time.max(0), false),
             _ => BTreeMap::new(),
         };
-        let partitions = bounds.into_iter().map(|(key, bounds)| {
+        let mut logs = BTreeMap::new();
+        for (key, bounds) in bounds {
             let bounds = bounds?;
-            let committed = commits.get(&key).copied();
-            let wanted = match (target, committed) {
-                (ResetTarget::Earliest, _) => bounds.start,
-                (ResetTarget::Latest, _) => bounds.end,
-                (ResetTarget::Offset(offset), _) => offset,
-                (ResetTarget::Time(_), _) => bounds.found_or_end(at_time[&key].clone()?),
-                (ResetTarget::Shift(by), Some(committed)) => committed.saturating_add(by),
-                (ResetTarget::Shift(_), None) => {
-                    let (topic, index) = key;
-                    let why = format!("{topic}-{index} has no committed offset to shift");
-                    return Err(Error::invalid(why));
-                }
-            };
-            Ok(ResetPartition {
-                topic: key.0,
-                partition: key.1,
-                committed,
-                new_offset: bounds.nearest(wanted),
-                start_offset: bounds.start,
-                end_offset: bounds.end,
-            })
-        });
-        partitions.collect()
+            let at_time = at_time.remove(&key).transpose()?.unwrap_or(-1);
+            logs.insert(key, LogPositions { bounds, at_time });
+        }
+        Ok(logs)
     }
 
     /// Commits the new offsets of a plan.

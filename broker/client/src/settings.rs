@@ -13,6 +13,7 @@ use ringlog_wire::api::incremental_alter_configs::{self, IncrementalAlterConfigs
 use ringlog_wire::message::Message;
 use serde::{Deserialize, Serialize};
 
+use crate::batching::{ByName, Repeat};
 use crate::error::{Result, check, check_topic, only};
 use crate::handle::Admin;
 use crate::requests;
@@ -131,6 +132,12 @@ impl Setting {
     }
 }
 
+fn sorted(configs: Vec<DescribeConfigsResourceResult>) -> Vec<Setting> {
+    let mut settings: Vec<Setting> = configs.into_iter().map(Setting::of).collect();
+    settings.sort_by(|one, other| one.name.cmp(&other.name));
+    settings
+}
+
 impl Admin {
     /// All settings of a scope with their documentation, sorted by name.
     ///
@@ -144,9 +151,20 @@ impl Admin {
             self.call_for(scope, &describe_configs::API, &request)?;
         let result = only(response.results)?;
         scope.check(result.error_code, &result.error_message)?;
-        let mut settings: Vec<Setting> = result.configs.into_iter().map(Setting::of).collect();
-        settings.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(settings)
+        Ok(sorted(result.configs))
+    }
+
+    /// Like [`Admin::settings`], for many topics and without the documentation.
+    pub fn topic_settings(&mut self, topics: &[String]) -> ByName<Vec<Setting>> {
+        self.in_batches(topics, Repeat::Never, |admin, topics| {
+            let topics = Vec::from_iter(topics.iter().map(String::as_str));
+            let results = admin.describe_configs(&topics, None)?.into_iter().map(|result| {
+                let name = result.resource_name;
+                let checked = check_topic(&name, result.error_code, &result.error_message);
+                (name, checked.map(|()| sorted(result.configs)))
+            });
+            Ok(results.collect())
+        })
     }
 
     /// The setting `name`, or all settings, of many topics. A topic whose settings the user may not

@@ -13,6 +13,7 @@ use ringlog_wire::api::list_offsets::{EARLIEST_LOCAL, LATEST_TIERED};
 use ringlog_wire::api::metadata::MetadataResponseTopic;
 use serde::{Deserialize, Serialize};
 
+use crate::batching::{ByName, Repeat};
 use crate::error::{Error, Result, check_topic, only};
 use crate::handle::{Admin, PartitionKey, by_topic, name_of};
 use crate::health::{PartitionHealth, is_impaired, judge};
@@ -399,9 +400,37 @@ impl Admin {
     /// # Errors
     /// The topic does not exist, or the user lacks Delete.
     pub fn delete_topic(&mut self, name: &str) -> Result<()> {
-        let request = requests::delete_topics(&[name], self.broker_timeout_ms());
-        let response: DeleteTopicsResponse = self.call(&delete_topics::API, &request)?;
-        let result = only(response.responses)?;
-        check_topic(name, result.error_code, &result.error_message)
+        only(self.delete_topics(&[name.into()]).into_values().collect())?
+    }
+
+    /// Like [`Admin::delete_topic`], for many topics.
+    pub fn delete_topics(&mut self, names: &[String]) -> ByName<()> {
+        let is_throttled = |error: &Error| error.code == Some(ErrorCode::ThrottlingQuotaExceeded);
+        let mut results = ByName::new();
+        let mut pending = names.to_vec();
+        // A quota admits only some of the topics. The connection pauses before it asks again.
+        loop {
+            results.extend(self.ask_to_delete(&pending));
+            let count = pending.len();
+            pending.retain(|name| results[name].as_ref().is_err_and(is_throttled));
+            if pending.is_empty() || pending.len() == count {
+                return results;
+            }
+        }
+    }
+
+    fn ask_to_delete(&mut self, names: &[String]) -> ByName<()> {
+        // After a timeout the topic may be gone, and its name may have been used again.
+        self.in_batches(names, Repeat::Never, |admin, names| {
+            let names = Vec::from_iter(names.iter().map(String::as_str));
+            let request = requests::delete_topics(&names, admin.broker_timeout_ms());
+            let response: DeleteTopicsResponse = admin.call(&delete_topics::API, &request)?;
+            let results = response.responses.into_iter().map(|result| {
+                let name = result.name.unwrap_or_default();
+                let deleted = check_topic(&name, result.error_code, &result.error_message);
+                (name, deleted)
+            });
+            Ok(results.collect())
+        })
     }
 }

@@ -352,8 +352,16 @@ impl Acl {
     /// # Errors
     /// The cluster has no authorizer, or the caller lacks Describe on the cluster.
     pub fn all(client: &mut BrokerClient) -> Result<Vec<Acl>, Error> {
+        Acl::covering(client, &AclResources::default())
+    }
+
+    /// The ACLs that apply to any of these resources, sorted. Without resources, these are all.
+    pub(crate) fn covering(
+        client: &mut BrokerClient,
+        resources: &AclResources,
+    ) -> Result<Vec<Acl>, Error> {
         let mut rows = Rows::new();
-        list(client, &None, &AclResources::default(), &mut rows).map(|()| Vec::from_iter(rows))
+        list(client, &None, resources, &mut rows).map(|()| Vec::from_iter(rows))
     }
 
     /// Refuses an ACL that can never match.
@@ -369,8 +377,24 @@ impl Acl {
     /// # Errors
     /// A field is not valid, or the caller lacks Alter on the cluster.
     pub fn add(&self, client: &mut BrokerClient) -> Result<(), Error> {
-        let host_filter = Some(host(&self.host)?);
-        add(client, vec![DeleteAclsFilter { host_filter, ..self.filter()? }], &mut Rows::new())
+        Acl::add_all(client, std::slice::from_ref(self))
+    }
+
+    /// Adds ACLs, up to the first request in which one is refused.
+    pub(crate) fn add_all(client: &mut BrokerClient, acls: &[Acl]) -> Result<(), Error> {
+        /// This is well below the most records that a controller writes at once.
+        const ACLS_PER_REQUEST_MAX: usize = 1000;
+        for acls in acls.chunks(ACLS_PER_REQUEST_MAX) {
+            let mut filters = Vec::new();
+            for acl in acls {
+                filters.push(DeleteAclsFilter {
+                    host_filter: Some(host(&acl.host)?),
+                    ..acl.filter()?
+                });
+            }
+            add(client, filters, &mut Rows::new())?;
+        }
+        Ok(())
     }
 
     /// Deletes exactly this ACL.

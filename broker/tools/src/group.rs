@@ -132,15 +132,18 @@ pub fn run(args: &GroupArgs, out: &mut String) -> Result<()> {
         GroupCommand::Delete(names) if names.get().is_empty() => {
             return Err(Error::invalid("name the groups to delete"));
         }
-        GroupCommand::Delete(names) => each(&names.get(), |name| {
-            admin.delete_group(name)?;
-            *out += &if args.json {
-                json_line(&json!({"name": name, "is_deleted": true}))
-            } else {
-                format!("deleted group {}\n", printable(name))
-            };
-            Ok(())
-        })?,
+        GroupCommand::Delete(names) => {
+            let deleted = admin.delete_groups(&names.get());
+            each(&names.get(), |name| {
+                deleted[name].clone()?;
+                *out += &if args.json {
+                    json_line(&json!({"name": name, "is_deleted": true}))
+                } else {
+                    format!("deleted group {}\n", printable(name))
+                };
+                Ok(())
+            })?;
+        }
     }
     Ok(())
 }
@@ -149,7 +152,10 @@ pub fn run(args: &GroupArgs, out: &mut String) -> Result<()> {
 fn read(admin: &mut Admin, names: &[String]) -> Result<Vec<GroupDescription>> {
     let groups: Vec<GroupDescription> = match names {
         [] => admin.list_groups().and_then(|listed| admin.describe_listed(listed))?,
-        _ => names.iter().map(|name| admin.describe_group(name)).collect::<Result<_>>()?,
+        _ => {
+            let described = admin.describe_groups(names)?;
+            names.iter().map(|name| described[name].clone()).collect::<Result<_>>()?
+        }
     };
     groups.iter().filter_map(|group| group.problem.as_deref()).for_each(warn);
     Ok(groups)

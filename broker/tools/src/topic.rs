@@ -179,7 +179,8 @@ pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
             let is_script = !std::io::IsTerminal::is_terminal(&std::io::stdin());
             let question = format!("Delete {} with all records?", topics.get().join(", "));
             confirm(&question, *yes || is_script && !is_needed)?;
-            each(&topics.get(), |name| delete(admin, name, *if_exists, &mut tell))
+            let deleted = admin.delete_topics(&topics.get());
+            each(&topics.get(), |name| tell_deleted(name, &deleted[name], *if_exists, &mut tell))
         }
         TopicCommand::Consumers(topic) => {
             let readers = admin.readers_of(topic.get())?;
@@ -392,13 +393,13 @@ fn alter(admin: &mut Admin, args: &AlterArgs, tell: Tell<'_>) -> Result<()> {
     Ok(())
 }
 
-fn delete(admin: &mut Admin, name: &str, if_exists: bool, tell: Tell<'_>) -> Result<()> {
-    let (text, is_deleted) = match admin.delete_topic(name) {
+fn tell_deleted(name: &str, result: &Result<()>, if_exists: bool, tell: Tell<'_>) -> Result<()> {
+    let (text, is_deleted) = match result {
         Ok(()) => (format!("deleted topic {name}"), true),
         Err(error) if if_exists && error.kind == ErrorKind::NotFound => {
             (format!("topic {name} does not exist"), false)
         }
-        Err(error) => return Err(error),
+        Err(error) => return Err(error.clone()),
     };
     tell(printable(&text) + "\n", json!({"name": name, "is_deleted": is_deleted}));
     Ok(())

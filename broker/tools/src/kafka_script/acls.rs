@@ -103,7 +103,7 @@ impl AclsArgs {
     }
 
     /// Whether `--list` shows an ACL.
-    fn selects(&self, acl: &Acl) -> bool {
+    fn selects(&self, resources: &[Resource<'_>], acl: &Acl) -> bool {
         let is_named = |resource: &Resource<'_>| {
             let is_prefixed = self.resource_pattern_type == PatternType::Prefixed
                 && resource.kind != ResourceKind::Cluster;
@@ -111,8 +111,6 @@ impl AclsArgs {
                 && resource.name == acl.name
                 && is_prefixed == (acl.pattern == "prefixed")
         };
-        let resources = self.resources.trimmed();
-        let resources = resources.each();
         resources.is_empty() || resources.iter().any(is_named)
     }
 }
@@ -120,8 +118,10 @@ impl AclsArgs {
 /// Runs `kafka-acls`.
 pub fn run(args: &AclsArgs, out: &mut String) -> Result<()> {
     if args.list {
-        let mut acls = args.server.admin()?.with_any(Acl::all)?;
-        acls.retain(|it| args.selects(it));
+        let resources = args.resources.trimmed();
+        let mut acls = args.server.admin()?.with_any(|client| Acl::covering(client, &resources))?;
+        let resources = resources.each();
+        acls.retain(|acl| args.selects(&resources, acl));
         print("Current", &acls, out);
         return Ok(());
     }
@@ -141,7 +141,9 @@ fn print(verb: &str, acls: &[Acl], out: &mut String) {
         let name = printable(&acl.name);
         format!("ResourcePattern(resourceType={kind}, name={name}, patternType={pattern})")
     };
-    for of_resource in acls.chunk_by(|a, b| heading(a) == heading(b)) {
+    let have_one_resource =
+        |a: &Acl, b: &Acl| (&a.resource, &a.name, &a.pattern) == (&b.resource, &b.name, &b.pattern);
+    for of_resource in acls.chunk_by(have_one_resource) {
         *out += &format!("{verb} ACLs for resource `{}`:\n", heading(&of_resource[0]));
         for acl in of_resource {
             *out += &format!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, ArgMatches, Args, ValueEnum};
-use ringlog_client::{Admin, ConfigScope, Error, Result, SettingSource};
+use ringlog_client::{Admin, ConfigScope, Error, Result, Setting, SettingSource};
 use ringlog_metadata::quota::{CLIENT_ID, QuotaEntity, USER};
 use ringlog_wire::api::alter_client_quotas::OpData;
 use ringlog_wire::api::alter_user_scram_credentials::{
@@ -132,10 +132,7 @@ pub fn run(args: &ConfigsArgs, matches: &ArgMatches, out: &mut String) -> Result
     if args.describe && has_quotas {
         return describe_quotas(admin, &entity, out);
     } else if args.describe {
-        for scope in scopes(admin, *kind, name)? {
-            describe_settings(admin, &scope, args.all, out)?;
-        }
-        return Ok(());
+        return describe_scopes(&scopes(admin, *kind, name)?, admin, args.all, out);
     } else if has_quotas {
         alter_quotas_or_passwords(admin, &entity, &set, &args.delete_config)?;
     } else {
@@ -279,13 +276,27 @@ fn describe_passwords(admin: &mut Admin, names: &[&str], out: &mut String) -> Re
     Ok(())
 }
 
-fn describe_settings(
+fn describe_scopes(
+    scopes: &[ConfigScope],
     admin: &mut Admin,
-    scope: &ConfigScope,
     shows_all: bool,
     out: &mut String,
 ) -> Result<()> {
-    let settings = admin.settings(scope)?;
+    let topics = scopes.iter().filter_map(|scope| match scope {
+        ConfigScope::Topic(name) => Some(name.clone()),
+        _ => None,
+    });
+    let mut of_topics = admin.topic_settings(&Vec::from_iter(topics));
+    for scope in scopes {
+        let of_topic =
+            if let ConfigScope::Topic(name) = scope { of_topics.remove(name) } else { None };
+        let settings = of_topic.unwrap_or_else(|| admin.settings(scope))?;
+        describe_settings(scope, &settings, shows_all, out);
+    }
+    Ok(())
+}
+
+fn describe_settings(scope: &ConfigScope, settings: &[Setting], shows_all: bool, out: &mut String) {
     let own_source = match scope {
         ConfigScope::Topic(_) => SettingSource::Topic,
         ConfigScope::Broker(_) => SettingSource::Broker,
@@ -300,7 +311,6 @@ fn describe_settings(
         let value = printable(setting.value.as_deref().unwrap_or("null"));
         *out += &format!("  {}={value} sensitive={}\n", setting.name, setting.is_sensitive);
     }
-    Ok(())
 }
 
 /// Splits a list at the commas that are outside of square brackets, and removes the brackets.

@@ -3,6 +3,7 @@
 //! As in Kafka, a group that is missing or has members gives a line with `Error:` on standard
 //! output and the exit code 0. Set-up scripts rely on that, and delete groups that may not exist.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::LazyLock;
 
@@ -10,8 +11,8 @@ use anyhow::Context;
 use clap::{ArgGroup, Args};
 use regex::Regex;
 use ringlog_client::{
-    Admin, Error, ErrorKind, GroupDescription, GroupSummary, PartitionSelection, ResetPlan,
-    ResetTarget, Result, wall_ms,
+    Admin, Error, ErrorKind, GroupDescription, GroupSummary, PartitionSelection, ResetTarget,
+    Result, wall_ms,
 };
 
 use super::connect::ServerArgs;
@@ -155,14 +156,15 @@ pub fn run(args: &GroupsArgs, out: &mut String) -> Result<()> {
         names = consumer_groups(admin)?.into_iter().map(|group| group.name).collect();
     }
     let mut groups = Vec::new();
+    let described = admin.describe_groups(&names)?;
     for name in &names {
-        match admin.describe_group(name) {
+        match &described[name] {
             Ok(group) if group.is_share() || group.is_streams() => {
                 return Err(Error::invalid(format!("group {name} is a {} group", group.kind)));
             }
             Ok(group) => groups.push((name.as_str(), Some(group))),
             Err(error) if error.kind == ErrorKind::NotFound => groups.push((name, None)),
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.clone()),
         }
     }
     if args.delete {
@@ -181,7 +183,7 @@ pub fn run(args: &GroupsArgs, out: &mut String) -> Result<()> {
 }
 
 /// The name of a group, and its description if it exists.
-type NamedGroup<'a> = (&'a str, Option<GroupDescription>);
+type NamedGroup<'a> = (&'a str, Option<&'a GroupDescription>);
 
 fn consumer_groups(admin: &mut Admin) -> Result<Vec<GroupSummary>> {
     let mut groups = admin.list_groups()?;
@@ -238,10 +240,8 @@ fn describe(admin: &Admin, args: &GroupsArgs, group: &GroupDescription) -> Strin
 
 fn offsets_table(group: &GroupDescription) -> Table {
     let rows = &group.partitions;
-    let mut owners = Vec::new();
-    for row in rows {
-        owners.push(group.members.iter().find(|member| Some(&member.id) == row.member.as_ref()));
-    }
+    let members = BTreeMap::from_iter(group.members.iter().map(|member| (&member.id, member)));
+    let owners = Vec::from_iter(rows.iter().map(|row| members.get(row.member.as_ref()?)));
     let mut table = Table::default();
     table.column("GROUP", 15, rows.iter().map(|_| &group.name));
     table.column("TOPIC", 15, rows.iter().map(|row| &row.topic));
@@ -296,6 +296,8 @@ fn state_table(group: &GroupDescription, coordinator: &str) -> Table {
 }
 
 fn delete(admin: &mut Admin, groups: &[NamedGroup<'_>], out: &mut String) -> Result<()> {
+    let empty = groups.iter().filter(|(_, group)| group.is_some_and(|it| it.members.is_empty()));
+    let results = admin.delete_groups(&Vec::from_iter(empty.map(|(name, _)| name.to_string())));
     let mut deleted = Vec::new();
     let mut failures = String::new();
     for (name, group) in groups {
@@ -304,7 +306,7 @@ fn delete(admin: &mut Admin, groups: &[NamedGroup<'_>], out: &mut String) -> Res
             None => "The group id does not exist.",
             Some(group) if !group.members.is_empty() => "The group is not empty.",
             Some(_) => {
-                admin.delete_group(name)?;
+                results[*name].clone()?;
                 deleted.push(quoted);
                 continue;
             }
@@ -349,8 +351,7 @@ fn reset(
     if !args.execute && !args.dry_run {
         warn("nothing is changed without --execute");
     }
-    // All plans come first, so that a mistake in the flags changes no group.
-    let mut plans = Vec::<ResetPlan>::new();
+    let mut inactive = Vec::new();
     for (name, group) in groups {
         match group {
             Some(group) if !group.members.is_empty() => {
@@ -363,9 +364,11 @@ fn reset(
             }
             _ if args.all_topics
                 && group.as_ref().is_none_or(|group| group.partitions.is_empty()) => {}
-            _ => plans.push(admin.plan_reset(name, &args.topic, args.target.target())?),
+            _ => inactive.push((*name, *group)),
         }
     }
+    // All plans come first, so that a mistake in the flags changes no group.
+    let plans = admin.plan_resets(&inactive, &args.topic, args.target.target())?;
     let mut rows = Vec::new();
     for plan in &plans {
         if args.execute {

@@ -107,8 +107,9 @@ pub fn run(args: &OffsetsArgs, out: &mut String) -> Result<()> {
     if selected.is_empty() {
         return Err(Error::not_found("no partition matches"));
     }
-    each(&Vec::from_iter(selected.keys().cloned()), |topic| {
-        for (index, offset) in admin.list_offsets(topic, &selected[topic], args.time, false)? {
+    let offsets = admin.list_offsets_of(&selected, args.time);
+    each(&Vec::from_iter(selected.into_keys()), |topic| {
+        for (index, offset) in offsets[topic].clone()? {
             // Kafka leaves out a partition without a message of that time.
             if offset >= 0 {
                 *out += &format!("{}:{index}:{offset}\n", printable(topic));

@@ -3,8 +3,7 @@
 use clap::{ArgGroup, Args};
 use regex::Regex;
 use ringlog_client::{
-    Admin, ConfigScope, Error, NewTopic, PartitionDescription, Result, Setting, SettingSource,
-    TopicDescription,
+    Admin, Error, NewTopic, PartitionDescription, Result, Setting, SettingSource, TopicDescription,
 };
 use ringlog_wire::ErrorCode;
 
@@ -129,7 +128,7 @@ pub fn run(args: &TopicsArgs, out: &mut String) -> Result<()> {
         *out += &(names.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n") + "\n");
         Ok(())
     } else if args.describe {
-        each(&names, |name| describe(admin, args, name, out))
+        describe(admin, args, &names, out)
     } else if args.delete {
         // A pattern such as `.*` is meant for the topics of applications.
         let is_caught = |name: &&String| args.topic.as_ref() != Some(*name);
@@ -141,7 +140,8 @@ pub fn run(args: &TopicsArgs, out: &mut String) -> Result<()> {
                 )));
             }
         }
-        each(&names, |name| admin.delete_topic(name))
+        let deleted = admin.delete_topics(&names);
+        each(&names, |name| deleted[name].clone())
     } else {
         let total = args.partitions.expect("clap demands --partitions for --alter");
         each(&names, |name| admin.add_partitions(name, total))
@@ -174,36 +174,51 @@ fn create(admin: &mut Admin, args: &TopicsArgs, out: &mut String) -> Result<()> 
     Ok(())
 }
 
-fn describe(admin: &mut Admin, args: &TopicsArgs, name: &str, out: &mut String) -> Result<()> {
+fn describe(
+    admin: &mut Admin,
+    args: &TopicsArgs,
+    names: &[String],
+    out: &mut String,
+) -> Result<()> {
     // The other filters must work for a user who may not see the settings.
     let needs_settings =
         !args.filters_partitions() || args.under_min_isr_partitions || args.at_min_isr_partitions;
-    let mut settings = Vec::new();
-    if needs_settings {
-        settings = admin.settings(&ConfigScope::Topic(name.into()))?;
-    }
+    let mut settings = admin.topic_settings(if needs_settings { names } else { &[] });
+    let topics = admin.layout(&[])?;
+    each(names, |name| {
+        let settings = settings.remove(name).transpose()?.unwrap_or_default();
+        let place = topics.binary_search_by(|topic| topic.name.as_str().cmp(name));
+        let place =
+            place.map_err(|_| Error::not_found(format!("Topic '{name}' does not exist")))?;
+        describe_topic(args, &topics[place], settings, out);
+        Ok(())
+    })
+}
+
+fn describe_topic(
+    args: &TopicsArgs,
+    topic: &TopicDescription,
+    mut settings: Vec<Setting>,
+    out: &mut String,
+) {
     let min_isr = settings.iter().find(|setting| setting.name == "min.insync.replicas");
     let min_isr = min_isr.and_then(|setting| setting.value.as_ref()?.parse().ok()).unwrap_or(1);
     settings.retain(|setting| setting.source != SettingSource::Default);
     let is_left_out = args.topics_with_overrides && settings.is_empty();
     let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-    for topic in admin.layout(&[name.into()])? {
-        if !args.filters_partitions() && !is_left_out {
-            *out += &heading(&topic, &settings);
-        }
-        for partition in topic.partitions.iter().filter(|partition| args.shows(partition, min_isr))
-        {
-            *out += &format!(
-                "\tTopic: {}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}\n",
-                printable(name),
-                partition.partition,
-                partition.leader.map_or("none".into(), |id| id.to_string()),
-                ids(&partition.replicas),
-                ids(&partition.isr),
-            );
-        }
+    if !args.filters_partitions() && !is_left_out {
+        *out += &heading(topic, &settings);
     }
-    Ok(())
+    for partition in topic.partitions.iter().filter(|partition| args.shows(partition, min_isr)) {
+        *out += &format!(
+            "\tTopic: {}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}\n",
+            printable(&topic.name),
+            partition.partition,
+            partition.leader.map_or("none".into(), |id| id.to_string()),
+            ids(&partition.replicas),
+            ids(&partition.isr),
+        );
+    }
 }
 
 fn heading(topic: &TopicDescription, settings: &[Setting]) -> String {

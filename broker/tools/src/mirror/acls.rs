@@ -57,8 +57,8 @@ pub(super) fn copy(
     say(acl::table(missing.iter().cloned()).trim_end());
     say("A principal gets these rights here if it has the same name. Passwords are not copied.");
     confirm("Add these ACLs?", is_yes)?;
-    for acl in &missing {
-        admin.with_any(|client| acl.add(client))?;
+    for acls in missing.chunk_by(|one, other| one.permission == other.permission) {
+        admin.with_any(|client| Acl::add_all(client, acls))?;
     }
     say(&format!("added {}", counted(missing.len(), "ACL", "ACLs")));
     Ok(())

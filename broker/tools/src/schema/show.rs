@@ -1,5 +1,7 @@
 //! `ringlog schema list` and `show`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use ringlog_client::{Error, Result};
 use ringlog_registry::{RegisteredSchema, SchemaReference, SubjectVersion};
@@ -7,6 +9,9 @@ use ringlog_registry::{RegisteredSchema, SchemaReference, SubjectVersion};
 use crate::output::{json_line, numbers, printable, say};
 use crate::registry::{RegistryReader, RestClient, if_found};
 use crate::table;
+
+/// The most schemas that Confluent's registry sends at once by default.
+const SCHEMAS_PER_PAGE: usize = 1000;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct ListArgs {
@@ -39,9 +44,18 @@ pub(super) struct ShowArgs {
 
 pub(super) fn list(registry: &RestClient, args: &ListArgs) -> Result<()> {
     let subjects = registry.subjects(args.deleted)?;
-    // A subject may be deleted meanwhile.
     let latest = || -> Result<Vec<RegisteredSchema>> {
-        subjects.iter().filter_map(|it| if_found(registry.version(it, None)).transpose()).collect()
+        // Another registry may lack this list, and ours refuses one that is too large.
+        let mut listed = latest_versions(registry).unwrap_or_default();
+        let mut latest = Vec::new();
+        for subject in &subjects {
+            match listed.remove(subject) {
+                Some(version) => latest.push(version),
+                // A subject may be deleted meanwhile.
+                None => latest.extend(if_found(registry.version(subject, None))?),
+            }
+        }
+        Ok(latest)
     };
     let row = |it: RegisteredSchema| {
         vec![it.subject, it.schema.format.to_string(), it.version.to_string(), it.id.to_string()]
@@ -57,6 +71,28 @@ pub(super) fn list(registry: &RestClient, args: &ListArgs) -> Result<()> {
     };
     text.lines().for_each(say);
     Ok(())
+}
+
+/// The latest version of each subject, with one request for each [`SCHEMAS_PER_PAGE`].
+fn latest_versions(registry: &RestClient) -> Result<BTreeMap<String, RegisteredSchema>> {
+    let mut latest = BTreeMap::<String, RegisteredSchema>::new();
+    let mut offset = 0;
+    loop {
+        let target = format!("/schemas?latestOnly=true&offset={offset}&limit={SCHEMAS_PER_PAGE}");
+        let page: Vec<RegisteredSchema> = registry.get(&target)?;
+        offset += page.len();
+        // Some registries ignore the options.
+        let mut has_news = false;
+        for version in page {
+            if latest.get(&version.subject).is_none_or(|known| known.version < version.version) {
+                latest.insert(version.subject.clone(), version);
+                has_news = true;
+            }
+        }
+        if !has_news {
+            return Ok(latest);
+        }
+    }
 }
 
 pub(super) fn show(registry: &RestClient, args: &ShowArgs) -> Result<()> {
