@@ -39,6 +39,14 @@ pub struct Message {
     pub transaction: Option<UncommittedReason>,
 }
 
+impl Message {
+    /// The key, the value and the values of the headers, unless they are null.
+    pub fn payloads(&self) -> impl Iterator<Item = &Payload> {
+        let of_headers = self.headers.iter().flat_map(|header| &header.value);
+        self.key.iter().chain(&self.value).chain(of_headers)
+    }
+}
+
 /// Why a message of a transaction does not count as committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

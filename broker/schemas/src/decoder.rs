@@ -132,7 +132,7 @@ impl<'a> MessageDecoder<'a> {
 
     /// Like [`MessageDecoder::decode`], for some of the first messages, at least one if there is
     /// any. Returns how many. Their JSON has a bounded size, so use them before the next call.
-    pub fn decode_some(&self, topic: &str, messages: &mut [Message]) -> usize {
+    pub(crate) fn decode_some(&self, topic: &str, messages: &mut [Message]) -> usize {
         let mut outcomes = Vec::new();
         let (pending, seen) = self.find_schemas(topic, messages, &mut outcomes);
         let payloads = Vec::from_iter(pending.iter().map(|it| (&it.schema.resolved, &*it.data)));

@@ -28,6 +28,7 @@ mod json;
 mod json_schema;
 mod parsed_texts;
 mod protobuf;
+mod queue;
 #[cfg(test)]
 mod rule_table;
 mod source;
@@ -39,6 +40,7 @@ pub use self::decoder::{MessageDecoder, names_schema};
 pub use self::encoder::MessageEncoder;
 pub use self::format::InvalidInput;
 pub use self::framing::SchemaName;
+pub use self::queue::DecodingQueue;
 pub use self::source::{SchemaSource, SourceError};
 pub use self::workers::{JOB_PAYLOADS_MAX, SchemaWorkers, WORKERS_MAX};
 

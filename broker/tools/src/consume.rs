@@ -9,7 +9,7 @@ use ringlog_client::{
     Admin, BootstrapServers, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result,
     StartPosition, UncommittedReason, UndecodablePayload, counted,
 };
-use ringlog_schemas::{JOB_PAYLOADS_MAX, MessageDecoder, SchemaWorkers, names_schema};
+use ringlog_schemas::{DecodingQueue, MessageDecoder, SchemaWorkers, names_schema};
 use ringlog_wire::text::parse_size;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -22,8 +22,6 @@ use crate::time;
 
 /// How long the brokers may hold the fetches of one poll that finds nothing.
 const WAIT: Duration = Duration::from_millis(500);
-/// The bytes of keys and values after which no further message waits to be decoded with them.
-const UNDECODED_BYTES_MAX: usize = 256 << 10;
 /// What stands for a key or a value that is null, as in Kafka's console consumer.
 const NULL: &str = "null";
 
@@ -92,9 +90,7 @@ struct MessagePrinter<'a> {
     out: BufWriter<StdoutLock<'static>>,
     is_terminal: bool,
     decoder: Option<MessageDecoder<'static>>,
-    /// The messages that wait for the decoder, which is much faster with many at once.
-    undecoded: Vec<Message>,
-    undecoded_bytes: usize,
+    undecoded: DecodingQueue,
     has_warned_of_schema: bool,
     /// How many messages that are not committed went into a pipe or a file without a mark.
     unmarked: u64,
@@ -126,25 +122,19 @@ impl MessagePrinter<'_> {
             self.failure = self.write(&message).err();
             return;
         }
-        let headers = message.headers.iter().flat_map(|header| &header.value);
-        let payloads = message.key.iter().chain(&message.value).chain(headers);
-        self.undecoded_bytes += payloads.map(|payload| payload.bytes.len()).sum::<usize>();
         self.undecoded.push(message);
-        if self.undecoded.len() >= JOB_PAYLOADS_MAX || self.undecoded_bytes >= UNDECODED_BYTES_MAX {
+        if self.undecoded.is_full() {
             self.print_undecoded();
         }
     }
 
     fn print_undecoded(&mut self) {
-        let mut messages = std::mem::take(&mut self.undecoded).into_iter();
-        self.undecoded_bytes = 0;
         while let Some(decoder) = &self.decoder
-            && messages.len() > 0
+            && !self.undecoded.is_empty()
             && self.failure.is_none()
         {
-            let count = decoder.decode_some(self.args.topic.get(), messages.as_mut_slice());
-            let mut decoded = messages.by_ref().take(count);
-            self.failure = decoded.try_for_each(|message| self.write(&message)).err();
+            let decoded = self.undecoded.take_decoded(decoder, self.args.topic.get());
+            self.failure = decoded.iter().try_for_each(|message| self.write(message)).err();
         }
     }
 
@@ -248,8 +238,7 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
         args,
         decoder: (!args.raw)
             .then(|| MessageDecoder::new(SchemaWorkers::default(), RegistrySchemas(registry))),
-        undecoded: Vec::new(),
-        undecoded_bytes: 0,
+        undecoded: DecodingQueue::default(),
         has_warned_of_schema: false,
         unmarked: 0,
         out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),

@@ -12,7 +12,7 @@ use ringlog_client::{
     Admin, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, StartPosition,
 };
 use ringlog_metrics::clocks::Clocks;
-use ringlog_schemas::{MessageDecoder, names_schema};
+use ringlog_schemas::{DecodingQueue, MessageDecoder, names_schema};
 use serde::{Deserialize, Serialize};
 
 use super::problem::ConsoleError;
@@ -80,6 +80,7 @@ struct MessageScan<'a> {
     decoder: &'a MessageDecoder<'a>,
     topic: String,
     filter: Option<Regex>,
+    undecoded: DecodingQueue,
     wants_newest: bool,
     /// Whether several partitions are read. A single partition is ordered by its offsets alone.
     is_merged: bool,
@@ -116,6 +117,7 @@ impl<'a> MessageScan<'a> {
             decoder,
             topic: search.topic.clone(),
             filter,
+            undecoded: DecodingQueue::default(),
             wants_newest: search.start.is_none(),
             is_merged: true,
             kept: BTreeMap::new(),
@@ -132,24 +134,40 @@ impl<'a> MessageScan<'a> {
         self.bytes_left == 0 || (self.clocks.now)() >= self.until
     }
 
-    /// Decodes a message, unless the time of the search is up. One fetch can bring thousands of
-    /// messages, and each may need its own schema.
-    fn decode(&mut self, message: &mut Message) {
+    /// The first messages that wait, decoded unless the time of the search is up. One fetch can
+    /// bring thousands of messages, and each may need its own schema.
+    fn take_decoded(&mut self) -> Vec<Message> {
         if (self.clocks.now)() < self.until + SCAN_TIME_MAX {
-            self.decoder.decode(&self.topic, message);
+            self.undecoded.take_decoded(self.decoder, &self.topic)
+        } else {
+            self.undecoded.take_undecoded()
         }
     }
 
-    fn offer(&mut self, mut message: Message) {
+    fn offer(&mut self, message: Message) {
         self.searched += 1;
-        self.bytes_left =
-            self.bytes_left.saturating_sub(payloads(&message).map(|it| it.size).sum());
-        if self.filter.is_some() {
-            self.decode(&mut message);
+        let size = message.payloads().map(|it| it.size).sum();
+        self.bytes_left = self.bytes_left.saturating_sub(size);
+        if self.filter.is_none() {
+            return self.keep(message);
         }
-        if self.filter.as_ref().is_some_and(|filter| !matches(filter, &message)) {
-            return;
+        self.undecoded.push(message);
+        if self.undecoded.is_full() {
+            self.keep_matches();
         }
+    }
+
+    fn keep_matches(&mut self) {
+        while !self.undecoded.is_empty() {
+            for message in self.take_decoded() {
+                if self.filter.as_ref().is_some_and(|filter| matches(filter, &message)) {
+                    self.keep(message);
+                }
+            }
+        }
+    }
+
+    fn keep(&mut self, message: Message) {
         let left_over = self.left_over.get(&message.partition);
         if self.wants_newest && left_over.is_some_and(|offset| message.offset < *offset) {
             return;
@@ -187,13 +205,15 @@ impl<'a> MessageScan<'a> {
 
     fn into_page(mut self) -> Vec<Message> {
         let kept = std::mem::take(&mut self.kept).into_values();
-        let finish = |mut message| {
-            if self.filter.is_none() {
-                self.decode(&mut message);
-            }
-            preview(message)
-        };
-        kept.map(finish).collect()
+        if self.filter.is_some() {
+            return kept.collect();
+        }
+        kept.for_each(|message| self.undecoded.push(message));
+        let mut page = Vec::new();
+        while !self.undecoded.is_empty() {
+            page.extend(self.take_decoded().into_iter().map(preview));
+        }
+        page
     }
 
     /// Reads each partition from its offset in `next` towards its offset in `ends`, and moves
@@ -230,6 +250,7 @@ impl<'a> MessageScan<'a> {
                 }
                 ControlFlow::Continue(())
             })?;
+            self.keep_matches();
             next.extend(consumer.positions().iter().map(|(it, at)| (*it, end_of(it).min(*at))));
         }
     }
@@ -268,17 +289,12 @@ impl<'a> MessageScan<'a> {
     }
 }
 
-fn payloads(message: &Message) -> impl Iterator<Item = &Payload> {
-    let of_headers = message.headers.iter().flat_map(|header| &header.value);
-    message.key.iter().chain(&message.value).chain(of_headers)
-}
-
 fn matches(filter: &Regex, message: &Message) -> bool {
     let searched = |payload: &Payload| match &payload.decoded {
         Some(Ok(decoded)) => filter.is_match(decoded.json.as_bytes()),
         _ => filter.is_match(&payload.bytes),
     };
-    payloads(message).any(searched)
+    message.payloads().any(searched)
         || message.headers.iter().any(|header| filter.is_match(header.name.as_bytes()))
 }
 
