@@ -71,7 +71,7 @@ fn frame_of<Q: Message>(api: &Api, version: i16, request: &Q) -> Vec<u8> {
 
 /// Encodes a request with default values, for an API that [`good_frames`] has no example of.
 fn empty_frame(api: &Api, version: i16) -> Vec<u8> {
-    let body = (common::schema::of(api).request)(version, &mut |_, _| {});
+    let body = (ringlog_testkit::schema::of(api).request)(version, &mut |_, _| {});
     encode_request(api, version, 1, Some("hostile"), |out| out.extend_from_slice(&body))
 }
 

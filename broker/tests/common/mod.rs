@@ -12,7 +12,6 @@ pub mod oracle;
 pub mod process;
 pub mod records;
 pub mod rest;
-pub mod schema;
 pub mod tls;
 
 use std::net::SocketAddr;

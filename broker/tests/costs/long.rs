@@ -3,6 +3,7 @@
 use ringlog_api::pieces::ListLayout;
 use ringlog_api::table::TABLE;
 use ringlog_client::requests;
+use ringlog_testkit::schema;
 use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::describe_groups::{self, DescribeGroupsRequest, DescribeGroupsResponse};
 use ringlog_wire::api::{self, Api};
@@ -11,7 +12,7 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, header};
 
 use super::node::{Node, REQUEST_BYTES_MAX, exchange, frame};
-use crate::common::{Broker, Client, schema};
+use crate::common::{Broker, Client};
 use crate::configs::GROUP;
 
 fn names(count: usize) -> Vec<String> {

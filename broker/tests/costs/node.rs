@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringlog_testkit::procfs::Task;
+use ringlog_testkit::schema;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::edit::{Editor, Field};
@@ -12,7 +13,7 @@ use ringlog_wire::{ErrorCode, Uuid, header};
 
 use crate::common::client::Topic;
 use crate::common::process::{Launch, Process};
-use crate::common::{Client, eventually, free_ports, records, schema};
+use crate::common::{Client, eventually, free_ports, records};
 
 /// The value of `--memory`, which the process claims in the background.
 const POOL_BYTES: u64 = 64 << 20;

@@ -7,11 +7,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use fastrand::Rng;
+use ringlog_testkit::schema::{self, Schema};
 use ringlog_wire::api::{self, API_LIST};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::header;
 
-use crate::common::schema::{self, Schema};
 use crate::knowledge::Knowledge;
 use crate::values::{PlantedText, Values, word};
 

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
+use ringlog_testkit::schema::Schema;
 use ringlog_wire::edit::Field;
 use ringlog_wire::{ErrorCode, Uuid};
-
-use crate::common::schema::Schema;
 
 /// Records that a share fetch has acquired.
 #[derive(Clone, Copy, Default)]

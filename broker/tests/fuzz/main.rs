@@ -24,9 +24,10 @@ use std::time::{Duration, Instant};
 
 use actor::{Actor, Counts, Target};
 use common::process::{Launch, Process, Signal};
-use common::{Dir, free_ports, schema};
+use common::{Dir, free_ports};
 use fastrand::Rng;
 use ringlog_simulation::seeds;
+use ringlog_testkit::schema;
 use ringlog_testkit::{http, retry};
 use ringlog_wire::api::API_LIST;
 

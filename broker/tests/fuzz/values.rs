@@ -2,13 +2,14 @@
 //! default or gets a small random value. A *spoiled* request has odd values in a few fields.
 
 use fastrand::Rng;
+use ringlog_testkit::schema;
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::{BatchBuilder, BatchOptions, Compression};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use ringlog_wire::edit::{Edit, Field};
 
-use crate::common::{now_ms, records, schema};
+use crate::common::{now_ms, records};
 use crate::knowledge::{Acquired, Knowledge};
 
 const TOPICS: &str = "t0 t1 t2 t3";

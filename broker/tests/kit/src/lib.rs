@@ -16,6 +16,7 @@ mod ports;
 pub mod process;
 pub mod procfs;
 pub mod results_folder;
+pub mod schema;
 pub mod stacks;
 pub mod table;
 mod time;

@@ -8,6 +8,7 @@ use ringlog_wire::message::Message;
 
 /// An API and its messages.
 pub struct Schema {
+    /// The API's key, name and versions.
     pub api: &'static Api,
     /// Encodes the body of a request in a version, after the editor has changed its defaults.
     pub request: fn(i16, &mut Editor<'_>) -> Vec<u8>,
