@@ -1,11 +1,13 @@
 //! `cargo perf`: builds Ringlog, starts Apache Kafka, and lets `ringlog-loadgen compare` measure
 //! both on one core each. `cargo perf emulate` adds a cloud volume and a network with delay.
+//! `cargo perf features` times everything besides the data path.
 
 #![forbid(unsafe_code)]
 // This lint keeps clocks and I/O out of the broker's state machines. A benchmark needs real ones.
 #![allow(clippy::disallowed_methods)]
 
 mod emulation;
+mod features;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -72,6 +74,8 @@ struct Arguments {
 enum Subcommand {
     /// Runs a command with an emulated cloud volume or network delay. It needs root
     Emulate(emulation::EmulateArguments),
+    /// Times each API, command and route at two sizes, beside Kafka
+    Features(features::FeaturesArguments),
 }
 
 /// Workloads that follow each other and need the same cluster. Each part has its own Kafka, so
@@ -185,6 +189,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let result = match &arguments.subcommand {
         Some(Subcommand::Emulate(arguments)) => arguments.run(),
+        Some(Subcommand::Features(arguments)) => arguments.run(),
         None => compare(&arguments),
     };
     result.unwrap_or_else(|failure| {
