@@ -21,7 +21,7 @@ use super::connection::Connection;
 use super::cpu;
 
 /// The settings of both brokers.
-const SETTINGS: [&str; 18] = [
+const SETTINGS: [&str; 15] = [
     "listener.security.protocol.map=\
      PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL:SASL_PLAINTEXT,TLS:SSL",
     "inter.broker.listener.name=PLAINTEXT",
@@ -31,12 +31,9 @@ const SETTINGS: [&str; 18] = [
     "delegation.token.secret.key=benchmark",
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users=User:ANONYMOUS",
-    // A group reacts to each change at once, so that the work does not depend on the clock.
+    // These delays would only make the run longer.
     "group.initial.rebalance.delay.ms=0",
     "group.streams.initial.rebalance.delay.ms=0",
-    "group.consumer.assignment.interval.ms=0",
-    "group.share.assignment.interval.ms=0",
-    "group.streams.assignment.interval.ms=0",
     // Members send heartbeats only in the cases that time them.
     "group.consumer.session.timeout.ms=600000",
     "group.consumer.max.session.timeout.ms=600000",
@@ -46,17 +43,14 @@ const SETTINGS: [&str; 18] = [
     "log.segment.delete.delay.ms=100",
 ];
 
-const KAFKA_SETTINGS: [&str; 7] = [
+const KAFKA_SETTINGS: [&str; 5] = [
     // The controller must not fence its broker after a pause.
     "broker.session.timeout.ms=86400000",
     "metadata.max.idle.interval.ms=0",
     // With one request in flight, no further write can join a batch.
+    "controller.quorum.append.linger.ms=0",
     "group.coordinator.append.linger.ms=0",
     "share.coordinator.append.linger.ms=0",
-    // The response to a heartbeat has the new assignment, as it has on Ringlog.
-    "group.consumer.assignor.offload.enable=false",
-    "group.share.assignor.offload.enable=false",
-    "group.streams.assignor.offload.enable=false",
 ];
 
 /// For how long a broker has to be almost without work to count as idle.
@@ -95,7 +89,7 @@ impl Programs {
 #[derive(Clone, Copy)]
 pub struct Addresses {
     pub plain: SocketAddr,
-    controller: SocketAddr,
+    pub controller: SocketAddr,
     pub sasl: SocketAddr,
     pub tls: SocketAddr,
     pub http: SocketAddr,

@@ -65,10 +65,8 @@ impl<'a> Response<'a> {
         (call.api.0.response)(version, body, &mut |path, field| {
             match &field {
                 Field::Error(code) if !code.is_none() => errors.push(**code),
-                Field::Text(text) if !errors.is_empty() && message.is_empty() => {
-                    if path.last().is_some_and(|name| name.ends_with("error_message")) {
-                        message.push_str(text);
-                    }
+                Field::Text(text) if message.is_empty() && path.ends_with(&["error_message"]) => {
+                    message.push_str(text);
                 }
                 _ => {}
             }

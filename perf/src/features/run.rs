@@ -23,6 +23,8 @@ use super::{command, cpu, http, probe};
 /// broker little.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// A warm-up repeats a case that only reads for this long, so that Kafka compiles its code.
+const READ_WARM_UP: Duration = Duration::from_millis(200);
 
 /// One pass through a scenario.
 pub struct Run<'a, 's> {
@@ -80,6 +82,7 @@ impl<'a, 's> Run<'a, 's> {
         self.variables.set("sasl", broker.addresses.sasl);
         self.variables.set("tls", broker.addresses.tls);
         self.variables.set("http", broker.addresses.http);
+        self.variables.set("controller_port", broker.addresses.controller.port());
         self.variables.set("data", broker.data_directory().display());
         let is_kafka = broker.is_kafka();
         let mut main = self.target(broker)?;
@@ -147,7 +150,13 @@ impl<'a, 's> Run<'a, 's> {
 
         let mut command_time = Duration::ZERO;
         if let Some(mut conversation) = conversation {
+            let repeat_until = Instant::now() + READ_WARM_UP;
+            let repeats =
+                self.pass == Pass::WarmUp && step.name.is_some() && step.action.only_reads();
             conversation.run(times, &mut self.variables)?;
+            while repeats && Instant::now() < repeat_until {
+                conversation.run(times, &mut self.variables)?;
+            }
         } else {
             for i in 0..times {
                 self.variables.i = i;

@@ -60,6 +60,7 @@
 //! | `{p}` | A prefix for names, which is different in each run. |
 //! | `{dir}`, `{data}` | A temporary folder, and the broker's data directory. |
 //! | `{broker}`, `{sasl}`, `{tls}`, `{http}` | The broker's addresses, as `HOST:PORT`. |
+//! | `{controller_port}` | The port that is reserved for the controller of the broker. |
 //! | `{tls_config}` | A client's properties file for `{tls}`. |
 //! | `{now}` | The time at which the run began, in milliseconds since 1970. |
 //!
@@ -80,6 +81,9 @@ use super::tree::Pattern;
 
 /// The file beside the scenarios that lists the commands without a case.
 const EXEMPTIONS: &str = "exempt";
+/// The APIs that only read, besides those that describe or list something.
+const OTHER_READING_APIS: [&str; 6] =
+    ["ApiVersions", "Fetch", "FindCoordinator", "Metadata", "OffsetFetch", "OffsetForLeaderEpoch"];
 
 /// One file of `perf/features`.
 #[derive(Deserialize)]
@@ -296,6 +300,16 @@ impl TryFrom<toml::Table> for Step {
 }
 
 impl Action {
+    /// Whether a repetition changes neither the broker nor the saved values.
+    pub fn only_reads(&self) -> bool {
+        let Action::Requests(_, calls) = self else { return false };
+        calls.iter().all(|call| {
+            let name = call.api.0.api.name;
+            let reads = name.contains("Describe") || name.starts_with("List");
+            call.save.is_empty() && (reads || OTHER_READING_APIS.contains(&name))
+        })
+    }
+
     fn of(mut table: toml::Table) -> Result<Self, Failure> {
         if table.contains_key("command") {
             return Ok(Action::Command(table.try_into()?));
