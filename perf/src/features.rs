@@ -146,7 +146,7 @@ struct Bench<'a> {
 }
 
 impl<'a> Bench<'a> {
-    /// Adds the rows of a scenario to the report. If one broker fails, the other still gets its turn.
+    /// Adds the rows of a scenario to the report. If Ringlog fails, Kafka still gets its turn.
     fn measure(&mut self, scenario: &Scenario, kafka: &mut Option<Broker<'a>>) {
         let n = usual_size(scenario, self.arguments.seed, self.arguments.scale);
         self.report.add_rows(scenario, n);

@@ -1,7 +1,8 @@
 //! A producer that shows for how long a case keeps the shard from serving records.
 //!
 //! A latency counts from the time at which the record was due. So a stall counts for every record
-//! that it delays, and not only for the one in flight.
+//! that it delays, and not only for the one in flight. As in a real producer, the next request
+//! stands for all records that have become due in the meantime.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -93,15 +94,19 @@ fn produce(
 ) -> Result<Vec<Duration>, Failure> {
     let mut latencies = Vec::new();
     loop {
+        let sent = Instant::now();
         let response = connection.call(&produce::API, VERSION, body)?;
-        latencies.push(due.elapsed());
+        let acknowledged = Instant::now();
+        while due <= sent {
+            latencies.push(acknowledged - due);
+            due += INTERVAL;
+        }
         if let Some(code) = ProduceResponse::read(VERSION, &response)?.errors().first() {
             return Err(code.name().into());
         }
         if is_over.load(Ordering::Relaxed) {
             return Ok(latencies);
         }
-        due += INTERVAL;
         thread::sleep(due.saturating_duration_since(Instant::now()));
     }
 }

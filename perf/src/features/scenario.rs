@@ -28,8 +28,8 @@
 //!   - Any error code fails the step. `error = "NAME"` demands that code instead, and `retry`
 //!     lists codes after which a client sends the request again. Set-up steps also wait for
 //!     coordinators and leaders.
-//!   - `expect = { "topics.partitions" = "n*4" }` demands that a field of the response adds up to at
-//!     least this number. Arrays and bytes count with their length.
+//!   - `expect = { "topics.partitions" = "n*4" }` demands that a field of the response adds up to
+//!     at least this number. Arrays and bytes count with their length.
 //!   - `save = { id = "topics.topic_id" }` keeps the values of a field. Later requests get the last
 //!     value as `{id}`, and any value that the step has seen as `{id[i]}`.
 //!   - `listener` is `"plain"`, `"tls"` or `"sasl"`. The last one needs a SCRAM-SHA-256 `user`,
@@ -44,7 +44,7 @@
 //! * **`http = "GET /path"`** calls Ringlog's HTTP port over a lasting connection. It may have a
 //!   `body`, `headers`, and another `status` than 200. For this and for a command, `contains`
 //!   demands a text in the output, and `save = { id = "0.id" }` reads the output as JSON.
-//! * **`broker`** is `"stop"`, `"kill"` or `"start"`. The scenario then gets a cold Kafka of its own.
+//! * **`broker`** is `"stop"`, `"kill"` or `"start"`. The scenario then gets its own, cold Kafka.
 //! * **`file`** writes `input` to this path.
 //!
 //! `until` has a `command` or an `http` call, whose output `contains` or `lacks` a text. Or it has
@@ -55,7 +55,7 @@
 //! | placeholder | value |
 //! |--|--|
 //! | `{n}`, `{i}` | The size, and the index of the repetition. |
-//! | `{j}`, `{k}` | The index of the line or of the innermost `each`, and of the `each` around it. |
+//! | `{j}`, `{k}` | The index of the line or the innermost `each`, and of the `each` around it. |
 //! | `{i*500+j}` | Integer arithmetic with `+ - * / %` and parentheses. |
 //! | `{p}` | A prefix for names, which is different in each run. |
 //! | `{dir}`, `{data}` | A temporary folder, and the broker's data directory. |
