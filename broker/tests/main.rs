@@ -34,6 +34,7 @@ mod direct_receive;
 mod directory;
 mod disk;
 mod empty_disks;
+mod feature_benchmark;
 mod fetch_sessions;
 mod fetching;
 mod figures;
