@@ -182,10 +182,10 @@ fn many_lines_are_encoded_in_order_up_to_the_first_that_does_not_fit() {
     let verdict =
         format!("wrote {} messages to topic t\nringlog: line 2600: value: ", written.len());
     let broker = start();
-    let produce = "produce t --key-separator = --key-subject key --value-subject value";
+    let produce = "produce t --key-separator = --key-subject t-key --value-subject t-value";
     let steps = [
-        ("schema register key - --format avro", r#""long""#, 0, "id 1"),
-        ("schema register value - --format avro", &schema, 0, "id 2"),
+        ("schema register t-key - --format avro", r#""long""#, 0, "id 1"),
+        ("schema register t-value - --format avro", &schema, 0, "id 2"),
         (produce, &lines.join("\n"), 2, &verdict),
     ];
     check(&broker, &steps);

@@ -4,9 +4,8 @@
 //! authorizer answers SECURITY_DISABLED, as Kafka does. Tools such as MirrorMaker 2 take that code
 //! as the sign to leave ACLs alone.
 
-use std::collections::HashMap;
-
 use ringlog_metadata::MetadataError;
+use ringlog_metadata::access::acls::Acl;
 use ringlog_metadata::access::filter;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_acls::DeleteAclsFilter;
@@ -14,6 +13,7 @@ use ringlog_wire::api::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
 use ringlog_wire::message::Message;
+use rustc_hash::FxHashMap;
 
 use super::{HandlerOutcome, MetadataCache, Request, forward};
 use crate::controller::{ControllerCall, ControllerOutcome, Handled};
@@ -54,22 +54,33 @@ fn list(policy: AccessPolicy<'_>, request: DescribeAclsRequest) -> DescribeAclsR
             ..Default::default()
         };
     }
-    let mut patterns = HashMap::<_, Vec<_>>::new();
-    for acl in filter::select(&asked, policy.acls.candidates(&asked)) {
-        let pattern = (acl.resource_type, &acl.resource_name, acl.pattern_type);
-        patterns.entry(pattern).or_default().push(AclDescription {
-            principal: acl.principal.clone(),
-            host: acl.host.clone(),
-            operation: acl.operation,
-            permission_type: acl.permission_type,
+    // An ACL's texts are rarely in the CPU's cache, so each is visited only once.
+    let mut resources = Vec::new();
+    let mut positions = FxHashMap::default();
+    for acl in policy.acls.candidates(&asked).into_iter().filter(|acl| filter::matches(&asked, acl))
+    {
+        let Acl { resource_type, pattern_type, operation, permission_type, .. } = *acl;
+        let pattern = (resource_type, &acl.resource_name, pattern_type);
+        let position = *positions.entry(pattern).or_insert(resources.len());
+        if position == resources.len() {
+            let resource_name = acl.resource_name.clone();
+            let acls = Vec::with_capacity(1);
+            resources.push(DescribeAclsResource {
+                resource_type,
+                resource_name,
+                pattern_type,
+                acls,
+            });
+        }
+        let (principal, host) = (acl.principal.clone(), acl.host.clone());
+        resources[position].acls.push(AclDescription {
+            principal,
+            host,
+            operation,
+            permission_type,
         });
     }
-    let mut patterns = Vec::from_iter(patterns);
-    patterns.sort_unstable_by_key(|(pattern, _)| *pattern);
-    let resources = patterns.into_iter().map(|((resource_type, name, pattern_type), acls)| {
-        DescribeAclsResource { resource_type, resource_name: name.clone(), pattern_type, acls }
-    });
-    DescribeAclsResponse { resources: resources.collect(), ..Default::default() }
+    DescribeAclsResponse { resources, ..Default::default() }
 }
 
 /// Forwards a CreateAcls or DeleteAcls request, if this broker has an authorizer.

@@ -5,14 +5,16 @@
 use std::collections::BTreeMap;
 
 use ringlog_controller::decisions::users::NodeUsers;
+use ringlog_metadata::security::SecurityImage;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
 };
 use ringlog_wire::api::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
-    DescribeUserScramCredentialsResult,
+    DescribeUserScramCredentialsResult as UserResult,
 };
+use ringlog_wire::records::UserScramCredentialRecord;
 
 use super::{HandlerOutcome, MetadataCache, Request, forward, screens};
 use crate::controller::{ControllerCall, Handled};
@@ -24,32 +26,50 @@ pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutco
     let count =
         |body: &DescribeUserScramCredentialsRequest| body.users.as_ref().map_or(0, Vec::len);
     let security = &metadata.image.security;
-    let result = |(user, is_repeated): (String, bool)| {
-        let credentials = security.scram_credentials(&user).take_while(|it| it.name == user);
-        let credential_infos: Vec<_> = (credentials.filter(|_| !is_repeated))
-            .map(|it| CredentialInfo { mechanism: it.mechanism, iterations: it.iterations })
-            .collect();
-        let (error_code, text) = match credential_infos[..] {
-            [] if is_repeated => {
-                (ErrorCode::DuplicateResource, "The request names the user twice.")
-            }
-            [] => (ErrorCode::ResourceNotFound, "The user has no SCRAM credential."),
-            _ => (ErrorCode::None, ""),
-        };
-        let error_message = Some(text.into());
-        DescribeUserScramCredentialsResult { user, error_code, error_message, credential_infos }
-    };
     request.respond_bounded(count, |body| {
         let mut users = BTreeMap::new();
         for user in body.users.into_iter().flatten() {
             users.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_insert(false);
         }
-        if users.is_empty() {
-            users.extend(security.scram_credentials("").map(|it| (it.name.clone(), false)));
-        }
-        let results = users.into_iter().map(result).collect();
+        let results = if users.is_empty() {
+            all_users(security)
+        } else {
+            let result = |(user, is_repeated)| named_user(security, user, is_repeated);
+            users.into_iter().map(result).collect()
+        };
         DescribeUserScramCredentialsResponse { results, ..Default::default() }
     })
+}
+
+fn all_users(security: &SecurityImage) -> Vec<UserResult> {
+    let mut results: Vec<UserResult> = Vec::new();
+    for credential in security.scram_credentials("") {
+        if results.last().is_none_or(|last| last.user != credential.name) {
+            results.push(result(credential.name.clone(), ErrorCode::None, ""));
+        }
+        results.last_mut().expect("it was just added").credential_infos.push(info(credential));
+    }
+    results
+}
+
+fn named_user(security: &SecurityImage, user: String, is_repeated: bool) -> UserResult {
+    if is_repeated {
+        return result(user, ErrorCode::DuplicateResource, "The request names the user twice.");
+    }
+    let credentials = security.scram_credentials(&user).take_while(|it| it.name == user);
+    let credential_infos = Vec::from_iter(credentials.map(info));
+    if credential_infos.is_empty() {
+        return result(user, ErrorCode::ResourceNotFound, "The user has no SCRAM credential.");
+    }
+    UserResult { credential_infos, ..result(user, ErrorCode::None, "") }
+}
+
+fn result(user: String, error_code: ErrorCode, text: &str) -> UserResult {
+    UserResult { user, error_code, error_message: Some(text.into()), credential_infos: Vec::new() }
+}
+
+fn info(credential: &UserScramCredentialRecord) -> CredentialInfo {
+    CredentialInfo { mechanism: credential.mechanism, iterations: credential.iterations }
 }
 
 /// Forwards the changes that do not lock this broker out. An Apache controller would accept any.

@@ -60,7 +60,7 @@ impl Admin {
         Ok(offsets)
     }
 
-    /// Like [`Admin::list_offsets`], for partitions of many topics that [`Admin::layout`] has named.
+    /// Like [`Admin::list_offsets`], for partitions of many topics that [`Admin::layout`] names.
     pub fn list_offsets_of(
         &mut self,
         partitions: &Assignment,

@@ -7,6 +7,10 @@
 //!
 //! Invariant: every broker setting that is the default of a topic setting is listed here.
 
+use std::sync::LazyLock;
+
+use rustc_hash::FxHashMap;
+
 use std::collections::BTreeMap;
 
 use crate::config_value::{
@@ -309,8 +313,15 @@ pub fn known(configs: &BTreeMap<String, String>) -> BTreeMap<&'static str, Strin
 
 /// The setting of that name.
 pub fn find(name: &str) -> Option<&'static BrokerSetting> {
-    let at = SETTINGS.binary_search_by(|setting| setting.name.cmp(name)).ok()?;
-    SETTINGS.get(at)
+    static BY_NAME: LazyLock<SettingsByName> = LazyLock::new(|| by_name(SETTINGS));
+    BY_NAME.get(name).copied()
+}
+
+/// An index of a table of settings. To describe a broker takes about 3,000 lookups.
+pub(crate) type SettingsByName = FxHashMap<&'static str, &'static BrokerSetting>;
+
+pub(crate) fn by_name(settings: &'static [BrokerSetting]) -> SettingsByName {
+    settings.iter().map(|setting| (setting.name, setting)).collect()
 }
 
 /// The type of a setting, used or unused; `None` for names that are not Kafka's.

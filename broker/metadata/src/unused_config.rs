@@ -8,9 +8,13 @@
 //!
 //! Invariant: the table is sorted by name, and has no name of [`super::broker_config`].
 
+use std::sync::LazyLock;
+
 use ConfigType::*;
 
-use crate::broker_config::{BrokerSetting, ConfigUpdateMode, NONE, settings};
+use crate::broker_config::{
+    BrokerSetting, ConfigUpdateMode, NONE, SettingsByName, by_name, settings,
+};
 use crate::config_value::{ConfigType, INT_MAX, LONG_MAX};
 
 const INT: ConfigType = Int(i32::MIN, INT_MAX);
@@ -221,8 +225,8 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
 
 /// The setting of that name.
 pub fn find(name: &str) -> Option<&'static BrokerSetting> {
-    let at = SETTINGS.binary_search_by(|setting| setting.name.cmp(name)).ok()?;
-    SETTINGS.get(at)
+    static BY_NAME: LazyLock<SettingsByName> = LazyLock::new(|| by_name(SETTINGS));
+    BY_NAME.get(name).copied()
 }
 
 /// The type of an unused dynamic setting; `None` for any other name.

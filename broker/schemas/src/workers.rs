@@ -7,7 +7,7 @@ use std::io::{self, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -135,9 +135,9 @@ impl SchemaWorkers {
         state.busy -= 1;
         state.idle.extend(worker);
         if !state.has_reaper {
-            let pool = self.clone();
+            let pool = Arc::downgrade(&self.0);
             let thread = thread::Builder::new().name("schema-reaper".into());
-            state.has_reaper = thread.spawn(move || pool.end_idle_children()).is_ok();
+            state.has_reaper = thread.spawn(move || Self::end_idle_children(&pool)).is_ok();
         }
         self.0.job_ended.notify_one();
         result
@@ -157,9 +157,10 @@ impl SchemaWorkers {
         Ok(state.idle.pop())
     }
 
-    fn end_idle_children(&self) {
-        loop {
-            let mut state = self.state();
+    /// This does not keep the pool alive, so a command ends its children before it exits.
+    fn end_idle_children(pool: &Weak<WorkerPool>) {
+        while let Some(workers) = pool.upgrade().map(SchemaWorkers) {
+            let mut state = workers.state();
             let Some(oldest) = state.idle.first() else {
                 state.has_reaper = false;
                 return;
@@ -167,7 +168,7 @@ impl SchemaWorkers {
             let left = (oldest.used_at + IDLE_TIME_MAX).saturating_duration_since(now());
             let expired = left.is_zero().then(|| state.idle.remove(0));
             drop(state);
-            drop(expired);
+            drop((expired, workers));
             thread::sleep(left);
         }
     }

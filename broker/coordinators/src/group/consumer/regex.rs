@@ -1,5 +1,5 @@
-//! Compiles regular expressions in RE2's syntax, which Kafka's broker accepts, with the `regex`
-//! crate. Like RE2, the crate matches in time linear in the text.
+//! Compiles regular expressions in RE2's syntax, which Kafka's broker accepts, with the crate
+//! `regex-automata`. Like RE2, the crate matches in time linear in the text.
 //!
 //! The two syntaxes differ in details, which [`translated`] converts: RE2's `\Q...\E`, ASCII-only
 //! `\d`, `\w`, `\s` and `\b`, a `{` that begins no count, `[` and doubled punctuation inside
@@ -15,7 +15,9 @@ use std::sync::Arc;
 
 use ringlog_wire::text::{after, prefix};
 
-use ::regex::bytes::{Regex, RegexBuilder};
+use regex_automata::meta::{self, Regex};
+use regex_automata::nfa::thompson::WhichCaptures;
+use regex_automata::util::syntax;
 use regex_syntax::ast::{self, Ast, Flag, parse::ParserBuilder};
 
 /// The maximum length of a regular expression, in bytes.
@@ -64,7 +66,7 @@ pub enum RegexError {
     UnclosedClass,
     #[error("invalid repeat count: `{0}`")]
     RepeatCount(String),
-    /// An error that the `regex` crate has found, in its words.
+    /// An error that the crate has found, in its words.
     #[error("{0}")]
     Syntax(String),
 }
@@ -111,27 +113,34 @@ fn build(pattern: &str) -> Result<CompiledRegex, RegexError> {
     let text = translated(pattern)?;
     let ignores_case = ignores_case(&text)?;
     let whole = format!(r"\A(?:{text})\z");
+    let syntax = syntax::Config::new().unicode(!ignores_case).octal(true).utf8(false);
+    let tree = syntax::parse_with(&whole, &syntax).map_err(|error| {
+        // The last line describes the error. The earlier lines only show its position.
+        let text = error.to_string();
+        let last = text.lines().last().unwrap_or_default();
+        match last.trim_start_matches("error: ") {
+            "Unicode not allowed here" => RegexError::OnlyAscii,
+            why => RegexError::Syntax(why.into()),
+        }
+    })?;
+    // The lazy DFA builds only the states that the names reach. The other engines would take most
+    // of the time of a subscription.
+    let engines = meta::Config::new()
+        .dfa(false)
+        .onepass(false)
+        .auto_prefilter(false)
+        .which_captures(WhichCaptures::Implicit)
+        .utf8_empty(false)
+        .hybrid_cache_capacity(DFA_BYTES_MAX);
     for program_bytes in PROGRAM_BYTES {
-        let mut builder = RegexBuilder::new(&whole);
-        builder.unicode(!ignores_case);
-        builder.octal(true).size_limit(program_bytes).dfa_size_limit(DFA_BYTES_MAX);
-        match builder.build() {
+        let config = engines.clone().nfa_size_limit(Some(program_bytes));
+        match Regex::builder().configure(config).build_from_hir(&tree) {
             Ok(regex) => {
-                return Ok(CompiledRegex {
-                    regex: regex.into(),
-                    states: program_bytes / STATE_BYTES,
-                });
+                let states = program_bytes / STATE_BYTES;
+                return Ok(CompiledRegex { regex: regex.into(), states });
             }
-            Err(::regex::Error::CompiledTooBig(_)) => {}
-            Err(error) => {
-                // The last line describes the error. The earlier lines only show its position.
-                let text = error.to_string();
-                let last = text.lines().last().unwrap_or_default();
-                return Err(match last.trim_start_matches("error: ") {
-                    "Unicode not allowed here" => RegexError::OnlyAscii,
-                    why => RegexError::Syntax(why.into()),
-                });
-            }
+            Err(error) if error.size_limit().is_some() => {}
+            Err(error) => return Err(RegexError::Syntax(error.to_string())),
         }
     }
     Err(RegexError::TooLarge)
@@ -217,7 +226,7 @@ fn escape(text: &str, in_class: bool, out: &mut String) -> Result<usize, RegexEr
         'Q' if !in_class => {
             let literal = after(text, 2);
             let end = literal.find("\\E");
-            out.push_str(&::regex::escape(prefix(literal, end.unwrap_or(literal.len()))));
+            out.push_str(&regex_syntax::escape(prefix(literal, end.unwrap_or(literal.len()))));
             return Ok(end.map_or(text.len(), |end| 2 + end + 2));
         }
         '1'..='7' if !follows_octal => {
