@@ -54,6 +54,7 @@ mod log_tool;
 mod logins;
 mod metadata_changes;
 mod metadata_snapshots;
+mod mirror_checks;
 mod mirroring;
 mod monitoring;
 mod offsets;

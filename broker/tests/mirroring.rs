@@ -27,7 +27,7 @@ const SMALL: [&str; 3] = [
     "group.initial.rebalance.delay.ms=0",
 ];
 
-fn start() -> (Broker, Cli) {
+pub fn start() -> (Broker, Cli) {
     let options = Options { set: SMALL.into(), http: "127.0.0.1:0", ..Options::two_shards() };
     let broker = Broker::start_with(options);
     let cli = Cli::of(&broker);
@@ -35,24 +35,24 @@ fn start() -> (Broker, Cli) {
 }
 
 /// Starts a source whose topic `orders` has the records a, b and c.
-fn start_source() -> (Broker, Cli) {
+pub fn start_source() -> (Broker, Cli) {
     let (broker, cli) = start();
     cli.out("topic create orders --partitions 1");
     cli.feed("produce orders", b"a\nb\nc\n");
     (broker, cli)
 }
 
-fn create(target: &Cli, source: &Cli) {
+pub fn create(target: &Cli, source: &Cli) {
     target.out(&format!("mirror create old --source {} --topics orders.*", source.0));
     assert_eq!(target.run("mirror status old --wait", b"").0, 0);
 }
 
 /// The status of the mirror, also if it has stopped.
-fn status(cli: &Cli) -> Value {
+pub fn status(cli: &Cli) -> Value {
     serde_json::from_str(&cli.run("mirror status old --json", b"").1).expect("JSON")
 }
 
-fn await_status(cli: &Cli, field: &str, text: &str) {
+pub fn await_status(cli: &Cli, field: &str, text: &str) {
     wait_until(text, || status(cli)[field].to_string().contains(text));
 }
 
@@ -61,12 +61,12 @@ fn await_output(cli: &Cli, words: &str, text: &str) {
 }
 
 /// The offset of the group `billing` in the first partition of `orders`.
-fn committed(cli: &Cli) -> Value {
+pub fn committed(cli: &Cli) -> Value {
     let described = cli.attempt("group describe billing --json").unwrap_or("null".into());
     serde_json::from_str::<Value>(&described).unwrap()[0]["partitions"][0]["committed"].clone()
 }
 
-fn commit(cli: &Cli, offset: i64) {
+pub fn commit(cli: &Cli, offset: i64) {
     cli.out(&format!("group reset billing --topic orders --to-offset {offset} --yes"));
 }
 
@@ -131,14 +131,14 @@ fn a_failover_caps_the_offsets_at_the_end_of_the_copy() {
 }
 
 #[test]
-fn a_promotion_waits_for_a_topic_that_cannot_be_created() {
+fn a_promotion_refuses_a_topic_that_cannot_be_created() {
     let (_source, old) = start_source();
     let (_target, new) = start();
     create(&new, &old);
     new.out("mirror alter old --replication-factor 2");
     old.out("topic create orders-late");
-    let _promotion = new.follow("mirror promote old --yes");
-    await_status(&new, "waits_for", "topic orders-late does not follow the source");
+    let (code, out, _) = new.run("mirror promote old --yes", b"");
+    assert!(code == 7 && out.contains("topic orders-late does not follow the source"), "{out}");
 }
 
 #[test]
@@ -237,6 +237,18 @@ fn a_rate_holds_the_copy_back() {
     assert!(began.elapsed() > Duration::from_secs(2), "{:?}", began.elapsed());
 }
 
+#[test]
+fn batches_that_take_seconds_at_the_rate_are_all_copied() {
+    let (source, old) = start();
+    let topic = source.client().create("orders", 1);
+    for _ in 0..3 {
+        source.client().append(&topic, 0, batch_of_size(900_000));
+    }
+    let (_target, new) = start();
+    new.out(&format!("mirror create old --source {} --topics orders --rate 300K", old.0));
+    wait_until("the copy", || status(&new)["copied"] == 3);
+}
+
 /// A node with TLS, logins and ACLs. Its users are `root`, who is a super user, and `alice`.
 struct Secured {
     node: Process,
@@ -252,7 +264,7 @@ impl Secured {
         let users = "user_root=\"root-secret\" user_alice=\"alice-secret\"";
         let settings = [
             "listener.security.protocol.map=PLAINTEXT:SASL_SSL".into(),
-            "sasl.enabled.mechanisms=PLAIN".into(),
+            "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512".into(),
             format!("listener.name.plaintext.plain.sasl.jaas.config={PLAIN} {users};"),
             format!("ssl.keystore.location={}", path("key", &authority.issue("broker", 3000))),
             format!("authorizer.class.name={AUTHORIZER}"),
@@ -262,8 +274,9 @@ impl Secured {
         let file = path("server.properties", &settings.join("\n"));
         let flags = format!("--shards 1 --memory 128M --config {file}").leak();
         let listed = source.map(|source| ("RINGLOG_MIRROR_CONFIGS", source.login("alice")));
-        let node =
-            Launch { flags, environment: Vec::from_iter(listed), ..Launch::default() }.start();
+        let data = Some(dir.path().join("data"));
+        let node = Launch { flags, environment: Vec::from_iter(listed), data, ..Launch::default() }
+            .start();
         let trusted = path("trust", &authority.pem());
         for user in ["root", "alice"] {
             let login = format!(
@@ -342,4 +355,52 @@ fn a_mirror_names_the_rights_that_it_lacks_and_never_its_password() {
     let printed = new.as_root("mirror status old --json") + &new.node.get("/metrics").1;
     new.node.stop(Signal::TERM);
     assert!(!(printed + &new.node.log_text()).contains("alice-secret"));
+}
+
+#[test]
+fn a_user_moves_with_its_password_its_quota_and_every_denial() {
+    let old = Secured::start(None);
+    let new = Secured::start(Some(&old));
+    old.as_root("topic create orders --partitions 1");
+    // The password of these users is the commands' input.
+    for words in ["user add eve", "user add gone", "user delete gone"] {
+        old.as_root(words);
+    }
+    old.as_root("quota set --user eve producer_byte_rate=5000");
+    old.as_root("acl add --allow-principal User:eve --topic * --operation All");
+    let prefix = "--topic secret --resource-pattern-type prefixed";
+    old.as_root(&format!("acl add --deny-principal User:eve {prefix} --operation All"));
+    for right in
+        ["--topic * --operation Read --operation DescribeConfigs", "--group * --operation Describe"]
+    {
+        old.as_root(&format!("acl add --allow-principal User:alice {right}"));
+    }
+    let source = format!("--source {} --source-config {}", old.node.address, old.login("alice"));
+    new.as_root(&format!("mirror create old --topics orders {source}"));
+    let assert_refused = |names: &[&str]| {
+        let (code, text) = new.run("root", "mirror promote old --yes");
+        assert!(code == 7 && names.iter().all(|name| text.contains(name)), "{text}");
+    };
+    assert_refused(&["[acls] ", "[quotas] ", "[users] ", "lacks Describe on the source's cluster"]);
+    let rights = "--operation Describe --operation DescribeConfigs";
+    old.as_root(&format!("acl add --allow-principal User:alice --cluster {rights}"));
+    assert_refused(&["[acl:User:eve] ", "[quota:user=eve] ", "[user:eve] "]);
+
+    let (code, text) = new.run("root", "mirror copy-access old --yes");
+    assert!(code == 7 && text.contains("need --users-from"), "{text}");
+    let files = old.dir.path().join("data");
+    let text =
+        new.as_root(&format!("mirror copy-access old --yes --users-from {}", files.display()));
+    assert!(text.contains("added 1 user\n"), "{text}");
+    new.as_root("mirror promote old --yes");
+
+    let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required";
+    let login = std::fs::read_to_string(new.login("root")).unwrap();
+    let (tls, _) = login.split_once("sasl.mechanism").unwrap();
+    let jaas = format!("{scram} username=\"eve\" password=\"a\";");
+    let login = format!("{tls}sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config={jaas}\n");
+    new.dir.write("eve", &login);
+    assert_eq!(new.run("eve", "produce orders").0, 0);
+    assert_eq!(new.run("eve", "topic create secret-plans").0, 5);
+    assert!(new.as_root("quota list").contains("5000"));
 }

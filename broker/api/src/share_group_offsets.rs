@@ -89,6 +89,13 @@ pub fn alter(
     if let Err(error) = check_group(view, Read, &group_id) {
         return HandlerOutcome::Respond(request.response_target().respond(&refused(error)));
     }
+    // A slow agent must not undo what consumers have acknowledged after a promotion.
+    if request.client_id == Some(ringlog_wire::mirror::CLIENT_ID)
+        && !topics.iter().all(|topic| view.is_copying(&topic.topic_name))
+    {
+        let error = StateError { code: ErrorCode::CoordinatorNotAvailable, message: None };
+        return HandlerOutcome::Respond(request.response_target().respond(&refused(error)));
+    }
     let mut offsets = BTreeMap::new();
     let mut responses = Vec::new();
     for topic in topics {

@@ -214,7 +214,11 @@ impl BrokerClient {
         self.connection.call(api, version, request).map_err(|error| self.fail(error))
     }
 
-    fn version(&self, api: &Api) -> Result<i16> {
+    /// The highest version of an API that both sides have.
+    ///
+    /// # Errors
+    /// They have none in common.
+    pub fn version(&self, api: &Api) -> Result<i16> {
         self.connection.protocol.version(api).ok_or_else(|| {
             let address = self.address();
             let name = api.name;

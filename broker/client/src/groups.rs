@@ -334,6 +334,19 @@ impl Admin {
         Ok(groups.collect())
     }
 
+    /// Describes groups that [`Admin::running_brokers`] and ListGroups have found at a coordinator,
+    /// without their offsets. This also works with Kafka 2.8.
+    ///
+    /// # Errors
+    /// The coordinator does not answer.
+    pub fn members_at(
+        &mut self,
+        coordinator: i32,
+        names: &[String],
+    ) -> Result<ByName<GroupDescription>> {
+        self.members(coordinator, names, &mut { ASSIGNMENTS_BYTES_MAX })
+    }
+
     /// Asks for the groups as groups of each type in turn, until all are found.
     fn members(
         &mut self,

@@ -242,6 +242,9 @@ pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: 
     let internal = topic_config::INTERNAL_SEGMENT_BYTES.name;
     let segment_setting =
         sources.image.topic_config(topic, internal).map_or("segment.bytes", |_| internal);
+    // A mirror's copy deletes what its source has deleted, and nothing else.
+    let is_copy = sources.image.is_read_only(topic);
+    let retention = |name: &str| values.limit(name).filter(|_| !is_copy);
     LogConfig {
         segment_bytes: at_least(segment_setting, 4096),
         segment_index_bytes: at_least("segment.index.bytes", 64),
@@ -251,8 +254,8 @@ pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: 
         cleanup: values.cleanup(),
         segment_jitter_ms: values.number("segment.jitter.ms"),
         retention: RetentionConfig {
-            ms: values.limit("retention.ms"),
-            bytes: values.limit("retention.bytes").map(|bytes| bytes as u64),
+            ms: retention("retention.ms"),
+            bytes: retention("retention.bytes").map(|bytes| bytes as u64),
             file_delete_delay_ms: values.number("file.delete.delay.ms"),
         },
         tiering: values.tiering(),

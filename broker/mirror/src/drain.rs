@@ -1,13 +1,13 @@
 //! Decides when a planned promotion has everything. Nothing here does I/O.
 //!
 //! A client cannot fence the source. So the promotion waits until the source has stood still for a
-//! while, and the copy has all of its records and offsets.
+//! while, and a [comparison](crate::compare) finds no difference.
 
 use std::collections::BTreeMap;
 
 use ringlog_metadata::mirror::{MirrorChange, TopicPhase};
 
-use crate::status::{MirrorStatus, TopicStatus};
+use crate::status::MirrorStatus;
 
 /// For how many milliseconds the source has to stand still. A consumer that still runs commits in
 /// this time, because `auto.commit.interval.ms` is 5,000 by default.
@@ -40,7 +40,7 @@ pub struct DrainWatch {
 }
 
 impl DrainWatch {
-    /// Judges a round. `waits_for` has the reasons that its other steps have found.
+    /// Judges a round. `waits_for` has the differences that stand in the way.
     pub fn judge(
         &mut self,
         now_ms: i64,
@@ -51,7 +51,6 @@ impl DrainWatch {
         let mut sealed = Vec::new();
         for (name, topic) in status.topics_in(TopicPhase::Draining) {
             let ends = source.ends.get(name).map_or(&[][..], Vec::as_slice);
-            waits_for.extend(missing(topic, ends).map(|what| format!("topic {name} {what}")));
             sealed.push((topic.entry.id.clone(), sum(ends)));
         }
         let since_ms = match self.last.take() {
@@ -77,23 +76,6 @@ impl DrainWatch {
 /// The sum of a topic's end offsets, which grows with every record.
 pub fn sum(ends: &[i64]) -> i64 {
     ends.iter().fold(0, |sum, end| sum.saturating_add(*end))
-}
-
-/// What the copy of a topic lacks, given the `ends` of its source.
-fn missing(topic: &TopicStatus, ends: &[i64]) -> Option<&'static str> {
-    if ends.len() != topic.partitions.len() {
-        Some("has another number of partitions than its source")
-    } else if topic.reports().any(|report| report.problem.is_some()) {
-        Some("has stopped")
-    } else if !topic.all_report(|report| report.is_attached) {
-        Some("has a partition that is not connected to its source")
-    } else if !topic.all_report(|report| report.end == ends[report.partition as usize]) {
-        Some("lacks records")
-    } else if !topic.all_report(|report| report.open_transactions == 0) {
-        Some("has an open transaction, which the source has to end")
-    } else {
-        None
-    }
 }
 
 fn movement(last: &SourcePosition, now: &SourcePosition) -> Vec<String> {

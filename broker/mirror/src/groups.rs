@@ -5,6 +5,14 @@ use std::collections::BTreeMap;
 use ringlog_client::{Error, Result, check};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
+use ringlog_wire::api::alter_share_group_offsets::{
+    self, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsResponse,
+};
+use ringlog_wire::api::describe_share_group_offsets::{
+    self, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponse,
+};
 use ringlog_wire::api::find_coordinator::{
     self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP,
 };
@@ -23,11 +31,9 @@ use crate::cluster::Cluster;
 /// The versions that take many groups at once (KIP-709), and give the names of the topics.
 const FETCH_MANY: Api = Api { min: 8, max: 9, ..offset_fetch::API };
 /// The version that takes one group, and can wait for transactions (KIP-447).
-const FETCH_ONE: Api = Api { min: 7, max: 7, ..offset_fetch::API };
+pub const FETCH_ONE: Api = Api { min: 7, max: 7, ..offset_fetch::API };
 /// The versions that take many groups at once (KIP-699).
 const FIND_COORDINATORS: Api = Api { min: 4, ..find_coordinator::API };
-/// The versions that take one group.
-const FIND_COORDINATOR: Api = Api { max: 3, ..find_coordinator::API };
 /// The versions that name topics.
 const COMMIT: Api = Api { max: 9, ..offset_commit::API };
 
@@ -71,12 +77,116 @@ pub fn coordinators(
     Ok(by_broker)
 }
 
-/// Whether the group's coordinator is offline. Ask only about a group that the cluster has had, or
-/// else the cluster may create its offsets topic.
-pub fn lacks_coordinator(cluster: &mut impl Cluster, group: &str) -> Result<bool> {
-    let request = FindCoordinatorRequest { key: group.into(), ..Default::default() };
-    let response: FindCoordinatorResponse = cluster.ask(None, &FIND_COORDINATOR, &request)?;
-    Ok(response.error_code == ErrorCode::CoordinatorNotAvailable)
+/// The two kinds of groups whose positions have requests of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupKind {
+    /// A group with committed offsets, whatever its protocol.
+    Consumer,
+    /// A share group. Its start offsets stand in for commits, so records after them that were
+    /// acknowledged in the source are delivered again.
+    Share,
+}
+
+impl GroupKind {
+    pub fn of(group: &ListedGroup) -> GroupKind {
+        if group.protocol_type == "share" { GroupKind::Share } else { GroupKind::Consumer }
+    }
+
+    /// The offsets of the named groups, in the partitions that `is_wanted` chooses. Every group
+    /// gets a result.
+    pub fn offsets(
+        self,
+        cluster: &mut impl Cluster,
+        coordinator: i32,
+        groups: &[String],
+        is_wanted: impl Fn(&str, i32) -> bool,
+    ) -> Result<BTreeMap<String, Result<GroupOffsets>>> {
+        let missing = || Err(Error::from("the response lacks the group"));
+        let mut found = BTreeMap::from_iter(groups.iter().map(|id| (id.clone(), missing())));
+        match self {
+            GroupKind::Consumer => read_commits(cluster, coordinator, &mut found, is_wanted)?,
+            GroupKind::Share => read_starts(cluster, coordinator, &mut found, is_wanted)?,
+        }
+        Ok(found)
+    }
+
+    /// Sets offsets from outside of the group, which its coordinator refuses while it has members.
+    /// The offsets are sorted by topic.
+    pub fn commit(
+        self,
+        cluster: &mut impl Cluster,
+        coordinator: i32,
+        group: &str,
+        offsets: Vec<((String, i32), Commit)>,
+    ) -> Result<()> {
+        match self {
+            GroupKind::Consumer => commit(cluster, coordinator, group, offsets),
+            GroupKind::Share => set_starts(cluster, coordinator, group, &offsets),
+        }
+    }
+}
+
+fn read_starts(
+    cluster: &mut impl Cluster,
+    coordinator: i32,
+    found: &mut BTreeMap<String, Result<GroupOffsets>>,
+    is_wanted: impl Fn(&str, i32) -> bool,
+) -> Result<()> {
+    let all_topics =
+        |id: &String| DescribeShareGroupOffsetsRequestGroup { group_id: id.clone(), topics: None };
+    let request =
+        DescribeShareGroupOffsetsRequest { groups: found.keys().map(all_topics).collect() };
+    let response: DescribeShareGroupOffsetsResponse =
+        cluster.ask(Some(coordinator), &describe_share_group_offsets::API, &request)?;
+    for group in response.groups {
+        let Some(result) = found.get_mut(&group.group_id) else { continue };
+        let mut offsets = GroupOffsets::new();
+        let mut outcome = check(group.error_code, &group.error_message);
+        for topic in &group.topics {
+            for partition in topic
+                .partitions
+                .iter()
+                .filter(|it| is_wanted(&topic.topic_name, it.partition_index))
+            {
+                outcome = outcome.and(check(partition.error_code, &partition.error_message));
+                // A partition from which the group has not fetched yet has no start.
+                if partition.start_offset >= 0 {
+                    let key = (topic.topic_name.clone(), partition.partition_index);
+                    let metadata = String::new();
+                    let start =
+                        Commit { offset: partition.start_offset, leader_epoch: -1, metadata };
+                    offsets.insert(key, Some(start));
+                }
+            }
+        }
+        *result = outcome.map(|()| offsets);
+    }
+    Ok(())
+}
+
+fn set_starts(
+    cluster: &mut impl Cluster,
+    coordinator: i32,
+    group: &str,
+    offsets: &[((String, i32), Commit)],
+) -> Result<()> {
+    let mut topics = Vec::new();
+    for of_topic in offsets.chunk_by(|(one, _), (other, _)| one.0 == other.0) {
+        let partitions =
+            of_topic.iter().map(|((_, index), start)| AlterShareGroupOffsetsRequestPartition {
+                partition_index: *index,
+                start_offset: start.offset,
+            });
+        let topic_name = of_topic[0].0.0.clone();
+        topics.push(AlterShareGroupOffsetsRequestTopic {
+            topic_name,
+            partitions: partitions.collect(),
+        });
+    }
+    let request = AlterShareGroupOffsetsRequest { group_id: group.into(), topics };
+    let response: AlterShareGroupOffsetsResponse =
+        cluster.ask(Some(coordinator), &alter_share_group_offsets::API, &request)?;
+    response.errors().into_iter().try_for_each(|code| check(code, &None))
 }
 
 /// The offsets of one group in an OffsetFetch response, whose two forms have the same fields.
@@ -107,23 +217,19 @@ macro_rules! offsets_in {
     }};
 }
 
-/// The offsets of the named groups, in the partitions that `is_wanted` chooses. Every group gets a
-/// result.
-pub fn offsets(
+fn read_commits(
     cluster: &mut impl Cluster,
     coordinator: i32,
-    groups: &[String],
+    found: &mut BTreeMap<String, Result<GroupOffsets>>,
     is_wanted: impl Fn(&str, i32) -> bool,
-) -> Result<BTreeMap<String, Result<GroupOffsets>>> {
-    let missing = || Err(Error::from("the response lacks the group"));
-    let mut found = BTreeMap::from_iter(groups.iter().map(|id| (id.clone(), missing())));
+) -> Result<()> {
     let all_topics = |id: &String| OffsetFetchRequestGroup {
         group_id: id.clone(),
         topics: None,
         ..Default::default()
     };
     let request = OffsetFetchRequest {
-        groups: groups.iter().map(all_topics).collect(),
+        groups: found.keys().map(all_topics).collect(),
         require_stable: true,
         ..Default::default()
     };
@@ -136,7 +242,7 @@ pub fn offsets(
             }
         }
         Err(error) if error.code == Some(ErrorCode::UnsupportedVersion) => {
-            for (id, result) in &mut found {
+            for (id, result) in found {
                 let request = OffsetFetchRequest {
                     group_id: id.clone(),
                     topics: None,
@@ -150,12 +256,10 @@ pub fn offsets(
         }
         Err(error) => return Err(error),
     }
-    Ok(found)
+    Ok(())
 }
 
-/// Commits offsets from outside of the group, which its coordinator refuses while it has members.
-/// The offsets are sorted by topic.
-pub fn commit(
+fn commit(
     cluster: &mut impl Cluster,
     coordinator: i32,
     group: &str,

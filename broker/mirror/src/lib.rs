@@ -7,9 +7,12 @@
 //! |--|--|--|
 //! | Ask all brokers how far the copies are. | [`status`] | [`cluster`] |
 //! | Save that progress, and finish the promotion of sealed topics. | [`plan`] | |
-//! | Create new topics and partitions, and copy their settings. | [`plan`] | [`source`] |
+//! | Keep the registry away from the source's schema ids. | `schemas` | `log_reader` |
+//! | Create new topics and partitions, and copy their settings. | [`plan`], `settings` | `topics` |
 //! | Copy the groups' offsets. | `offsets` | `groups` |
-//! | Seal the draining topics once nothing is missing. | [`drain`] | |
+//! | Compare records, for a check, for a promotion or if a leader asks. | `records` | `verifier` |
+//! | For a check or a promotion, list all differences. | [`compare`] | [`rights`], `schemas` |
+//! | Seal the draining topics once there is none. | [`drain`] | |
 //!
 //! `agent` runs these steps, and [`Agents`] owns the threads.
 //!
@@ -21,13 +24,21 @@
 
 mod agent;
 pub mod cluster;
+pub mod compare;
 pub mod drain;
 mod groups;
+mod log_reader;
 mod node;
 mod offsets;
 pub mod plan;
+mod records;
+pub mod rights;
+mod schemas;
+mod settings;
 pub mod source;
 pub mod status;
 mod threads;
+mod topics;
+mod verifier;
 
 pub use threads::Agents;

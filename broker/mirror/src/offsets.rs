@@ -1,53 +1,53 @@
-//! Copies the committed offsets of the source's groups. The records have the same offsets in both
-//! clusters, so nothing is translated.
+//! Copies the committed offsets of the source's groups, and the start offsets of its share groups.
+//! The records have the same offsets in both clusters, so nothing is translated.
 //!
 //! Invariants:
 //! - An offset here never lies beyond the copy's high watermark. So a failover needs no further
 //!   step, and its consumers skip none of the records that are written afterwards.
-//! - A group that has had members here is never written to.
+//! - A consumer group that has had members here is never written to, nor is a share group that has
+//!   members here.
+//! - Offsets are copied only for a topic that the source has just listed with the copy's id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use regex::Regex;
-use ringlog_client::{ErrorKind, Result};
-use ringlog_metadata::mirror::{PartitionReport, TopicPhase};
+use ringlog_client::{Admin, ErrorKind, Result};
+use ringlog_metadata::mirror::{Difference, DifferenceKind, PartitionReport, TopicPhase};
 use ringlog_wire::api::list_groups::ListedGroup;
 
 use crate::cluster::Cluster;
-use crate::groups::{self, Commit, GroupOffsets};
-use crate::source::explain;
+use crate::compare::{self, of_group};
+use crate::groups::{self, Commit, GroupKind, GroupOffsets};
+use crate::node::OwnCluster;
+use crate::source::{self, explain};
 use crate::status::MirrorStatus;
 
 /// The most groups that one request names.
 const GROUPS_PER_REQUEST: usize = 200;
-/// The most groups that a round names for each kind of finding.
-const NAMED_MAX: usize = 20;
-/// The most groups that a round looks for after they have vanished from the source's lists.
-const VANISHED_MAX: usize = 200;
 /// A group that no source has. Only an ACL for all groups lets the login ask about it.
 const PROBE_GROUP: &str = "?ringlog-mirror-probe";
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// What one round has done.
 #[derive(Debug, Default)]
 pub struct OffsetsRound {
     /// How many groups have offsets that follow the source.
     pub groups: usize,
-    /// The groups that are left out, and why.
-    pub warnings: Vec<String>,
-    /// What the draining topics have to wait for.
-    pub waits_for: Vec<String>,
+    pub differences: Vec<Difference>,
     /// A hash of the source's offsets in the draining topics.
     pub digest: u64,
-    /// The groups that have offsets in the mirror's topics.
-    pub known: BTreeSet<String>,
 }
 
-/// Adds a line about a group, unless there are many already. A stranger may have chosen its id.
-fn note(lines: &mut Vec<String>, group: &str, what: &str) {
-    if lines.len() < NAMED_MAX {
-        lines.push(format!("group {group:.200} {what}"));
-    }
+/// What a round does beside copying the changed offsets of consumer groups.
+#[derive(Clone, Copy)]
+pub struct RoundTasks {
+    /// It looks for members in the source, and for groups that the source does not list.
+    pub compares: bool,
+    /// It also commits the unchanged offsets, so that they do not expire here.
+    pub renews: bool,
+    /// It writes to the share groups. Each such write is an audit line.
+    pub writes_shares: bool,
 }
 
 /// The offset that a group gets here, if the source has `commit`.
@@ -59,222 +59,297 @@ fn capped(commit: &Commit, report: &PartitionReport) -> Commit {
     Commit { offset: report.end, leader_epoch: -1, metadata: commit.metadata.clone() }
 }
 
-/// Whether a group of the source may still commit.
 fn has_members(group: &ListedGroup) -> bool {
     !group.protocol_type.is_empty() && !matches!(&*group.group_state, "Empty" | "Dead")
 }
 
-/// Copies the offsets of one mirror's groups.
-pub struct OffsetCopier<'a, S, T> {
-    pub source: &'a mut S,
-    pub target: &'a mut T,
+/// The partitions whose offsets are copied.
+#[derive(Clone, Copy)]
+pub struct CopiedTopics<'a> {
     pub status: &'a MirrorStatus,
+    /// The topics that the source has with the ids from which they were copied.
+    pub unchanged: &'a BTreeSet<String>,
+}
+
+impl<'a> CopiedTopics<'a> {
+    /// The offsets of a source that does not continue the copy would name other records.
+    fn report(self, topic: &str, index: i32) -> Option<&'a PartitionReport> {
+        let topic = self.status.topics.get(self.unchanged.get(topic)?)?;
+        topic.partitions.get(index as usize)?.as_ref().filter(|report| report.is_attached)
+    }
+}
+
+/// Copies the offsets of one mirror's groups.
+pub struct OffsetCopier<'a> {
+    pub source: &'a mut Admin,
+    pub target: &'a mut OwnCluster,
+    pub copied: CopiedTopics<'a>,
+    pub tasks: RoundTasks,
     pub round: OffsetsRound,
 }
 
-impl<'a, S: Cluster, T: Cluster> OffsetCopier<'a, S, T> {
-    /// Copies the offsets of the groups that `wanted` matches. `earlier` is
-    /// [`OffsetsRound::known`] of the round before.
-    pub fn run(mut self, wanted: &Regex, earlier: &BTreeSet<String>) -> Result<OffsetsRound> {
+impl OffsetCopier<'_> {
+    /// Copies the offsets of the groups that `wanted` matches.
+    pub fn run(mut self, wanted: &Regex) -> Result<OffsetsRound> {
+        // This comes first. A coordinator that fails later makes its list fail.
+        if self.tasks.compares {
+            self.check_coordinators()?;
+        }
+        let mut here = BTreeMap::new();
+        for broker in self.target.broker_ids()? {
+            let listed = groups::list(self.target, broker)?;
+            here.extend(listed.into_iter().map(|group| (group.group_id.clone(), group)));
+        }
         let brokers = self.source.broker_ids().map_err(explain)?;
         for broker in &brokers {
             let mut listed = groups::list(self.source, *broker).map_err(explain)?;
-            // A share group has no offsets of this kind.
-            listed
-                .retain(|group| wanted.is_match(&group.group_id) && group.protocol_type != "share");
-            for listed in listed.chunks(GROUPS_PER_REQUEST) {
-                self.copy(*broker, listed)?;
+            listed.retain(|group| wanted.is_match(&group.group_id));
+            listed.sort_by_key(GroupKind::of);
+            for of_kind in listed.chunk_by(|one, other| GroupKind::of(one) == GroupKind::of(other))
+            {
+                for listed in of_kind.chunks(GROUPS_PER_REQUEST) {
+                    self.copy(*broker, listed, &here)?;
+                }
             }
         }
-        self.find_vanished(earlier)?;
         if let Some(broker) = brokers.first().filter(|_| wanted.is_match(PROBE_GROUP)) {
             self.check_rights(*broker)?;
         }
         Ok(self.round)
     }
 
-    /// No broker lists a group whose coordinator is offline. A promotion has to wait for such a
-    /// group, because its last commit may not have been copied.
-    fn find_vanished(&mut self, earlier: &BTreeSet<String>) -> Result<()> {
-        let vanished = earlier.difference(&self.round.known).take(VANISHED_MAX);
-        for id in Vec::from_iter(vanished.cloned()) {
-            if groups::lacks_coordinator(self.source, &id).map_err(explain)? {
-                note(&mut self.round.waits_for, &id, "has no coordinator in the source");
-                self.round.known.insert(id);
+    /// No broker lists a group whose coordinator is offline.
+    fn check_coordinators(&mut self) -> Result<()> {
+        let found = &mut self.round.differences;
+        match source::named_topic(self.source, OFFSETS_TOPIC) {
+            Ok(topic) => {
+                let mut partitions = topic.iter().flat_map(|topic| &topic.partitions);
+                if partitions.any(|partition| partition.leader_id < 0) {
+                    found.push(Difference::lasting(format!(
+                        "some groups have no coordinator in the source, because a partition of \
+                         {OFFSETS_TOPIC} has no leader there"
+                    )));
+                }
             }
+            Err(error) if error.kind == ErrorKind::NotAuthorized => {
+                let text = format!(
+                    "the login lacks Describe on the topic {OFFSETS_TOPIC}, so groups whose \
+                     coordinator is offline would go unnoticed"
+                );
+                found.push(Difference::lasting(text).of_all(DifferenceKind::HiddenGroups));
+            }
+            Err(error) => return Err(explain(error)),
         }
         Ok(())
     }
 
-    /// Warns if the source may hide groups, which ListGroups does without an error.
+    /// The source may hide groups, which ListGroups does without an error.
     fn check_rights(&mut self, broker: i32) -> Result<()> {
-        let probe = groups::offsets(self.source, broker, &[PROBE_GROUP.into()], |_, _| false);
+        let probe = [PROBE_GROUP.into()];
+        let probe = GroupKind::Consumer.offsets(self.source, broker, &probe, |_, _| false);
         let results = probe.map_err(explain)?.into_values();
         if results.filter_map(Result::err).any(|error| error.kind == ErrorKind::NotAuthorized) {
-            self.round.warnings.push(
-                "the login lacks Describe on the group '*', so the source may hide groups whose \
-                 offsets are then not copied. Grant that right, or name the groups with --groups"
-                    .into(),
-            );
+            let text = "the login lacks Describe on the group '*', so the source may hide groups \
+                        whose offsets are then not copied. Grant that right, or name the groups \
+                        with --groups";
+            self.round
+                .differences
+                .push(Difference::lasting(text).of_all(DifferenceKind::HiddenGroups));
         }
         Ok(())
     }
 
-    /// The report of a partition whose offsets are copied. The offsets of a source that does not
-    /// continue the copy would name other records.
-    fn report(status: &'a MirrorStatus, topic: &str, index: i32) -> Option<&'a PartitionReport> {
-        let topic = status.topics.get(topic).filter(|topic| topic.phase().copies())?;
-        topic.partitions.get(index as usize)?.as_ref().filter(|report| report.is_attached)
-    }
-
-    /// Copies the offsets of some groups that the source's `broker` coordinates.
-    fn copy(&mut self, broker: i32, listed: &[ListedGroup]) -> Result<()> {
-        let status = self.status;
-        let is_copied = |topic: &str, index| Self::report(status, topic, index).is_some();
+    /// Copies the offsets of some groups of one kind that the source's `broker` coordinates. `here`
+    /// has this cluster's groups.
+    fn copy(
+        &mut self,
+        broker: i32,
+        listed: &[ListedGroup],
+        here: &BTreeMap<String, ListedGroup>,
+    ) -> Result<()> {
+        let copied = self.copied;
+        let kind = GroupKind::of(&listed[0]);
+        let is_copied = |topic: &str, index| copied.report(topic, index).is_some();
         let ids = Vec::from_iter(listed.iter().map(|group| group.group_id.clone()));
-        let mut found = groups::offsets(self.source, broker, &ids, is_copied).map_err(explain)?;
         let mut wanted = BTreeMap::new();
-        for group in listed {
-            let id = &group.group_id;
-            match found.remove(id) {
-                Some(Ok(offsets)) if !offsets.is_empty() => {
-                    self.watch_drain(group, &offsets);
-                    self.round.known.insert(id.clone());
-                    wanted.insert(id.clone(), offsets);
-                }
-                Some(Err(error)) if error.kind == ErrorKind::NotAuthorized => {
-                    note(
-                        &mut self.round.warnings,
-                        id,
-                        "is not copied: the login lacks Describe on it",
-                    );
+        for (id, found) in kind.offsets(self.source, broker, &ids, is_copied).map_err(explain)? {
+            match found {
+                Ok(offsets) => drop(wanted.insert(id, offsets)),
+                Err(error) if error.kind == ErrorKind::NotAuthorized => {
+                    let what = "is not copied: the login lacks Describe on it";
+                    self.round.differences.push(of_group(&id, Difference::lasting, what, []));
                 }
                 // The group was deleted meanwhile, or is of a type without offsets.
-                Some(Err(error)) if error.kind == ErrorKind::NotFound => {}
-                Some(Err(error)) => return Err(explain(error)),
-                Some(Ok(_)) | None => {}
+                Err(error) if error.kind == ErrorKind::NotFound => {}
+                Err(error) => return Err(explain(error)),
             }
         }
+        if self.tasks.compares {
+            self.watch_drain(&wanted);
+            self.find_members(broker, listed, &wanted)?;
+        }
+        wanted.retain(|id, offsets| !offsets.is_empty() || here.contains_key(id));
         if wanted.is_empty() {
             return Ok(());
         }
-        for (coordinator, ids) in
-            groups::coordinators(self.target, wanted.keys().cloned().collect())?
-        {
-            self.write(coordinator, ids, &wanted)?;
+        let ids = wanted.keys().cloned().collect();
+        for (coordinator, mut ids) in groups::coordinators(self.target, ids)? {
+            for id in
+                ids.extract_if(.., |id| here.get(id).is_some_and(|it| GroupKind::of(it) != kind))
+            {
+                let what = "is of another kind here. To copy it, run `ringlog group delete` here";
+                self.round.differences.push(of_group(
+                    &id,
+                    Difference::lasting,
+                    what,
+                    wanted[&id].keys(),
+                ));
+            }
+            if ids.is_empty() {
+                continue;
+            }
+            for (id, present) in kind.offsets(self.target, coordinator, &ids, is_copied)? {
+                let present = match present {
+                    Err(error) if error.kind == ErrorKind::NotFound => GroupOffsets::new(),
+                    present => present?,
+                };
+                let group = GroupHere { id: &id, kind, coordinator, listed: here.get(&id) };
+                self.write(&group, &wanted[&id], &present)?;
+            }
         }
         Ok(())
     }
 
-    /// Notes whether a group may still move in the draining topics.
-    fn watch_drain(&mut self, group: &ListedGroup, offsets: &GroupOffsets) {
-        let mut is_unstable = false;
-        let mut is_behind = false;
-        for ((topic, index), commit) in offsets {
-            if self.status.topics[topic].phase() != TopicPhase::Draining {
-                continue;
+    /// Notes whether the groups move in the draining topics.
+    fn watch_drain(&mut self, groups: &BTreeMap<String, GroupOffsets>) {
+        for (id, offsets) in groups {
+            for ((topic, index), commit) in offsets {
+                if self.copied.status.topics[topic].phase() == TopicPhase::Draining {
+                    // A sum does not depend on the order in which the source lists its groups.
+                    let mut hasher = DefaultHasher::new();
+                    (id, topic, index, commit).hash(&mut hasher);
+                    self.round.digest = self.round.digest.wrapping_add(hasher.finish());
+                }
             }
-            // A sum does not depend on the order in which the source lists its groups.
-            let mut hasher = DefaultHasher::new();
-            (&group.group_id, topic, index, commit).hash(&mut hasher);
-            self.round.digest = self.round.digest.wrapping_add(hasher.finish());
-            let end = Self::report(self.status, topic, *index).map_or(0, |report| report.end);
-            is_unstable |= commit.is_none();
-            is_behind |= commit.as_ref().is_some_and(|commit| commit.offset < end);
-        }
-        if is_unstable {
-            note(&mut self.round.waits_for, &group.group_id, "has offsets in an open transaction");
-        } else if is_behind && has_members(group) {
-            note(&mut self.round.waits_for, &group.group_id, "still reads in the source");
+            let unstable = offsets.iter().filter(|(_, commit)| commit.is_none());
+            let unstable = Vec::from_iter(unstable.map(|(key, _)| key));
+            if !unstable.is_empty() {
+                let what = "has offsets in an open transaction";
+                self.round.differences.push(of_group(id, Difference::passing, what, unstable));
+            }
         }
     }
 
-    /// Commits what differs, for groups that this cluster's `coordinator` has.
+    /// Notes the groups whose members in the source may have read more than they have committed.
+    fn find_members(
+        &mut self,
+        broker: i32,
+        listed: &[ListedGroup],
+        offsets: &BTreeMap<String, GroupOffsets>,
+    ) -> Result<()> {
+        let live = listed.iter().filter(|it| has_members(it) && offsets.contains_key(&it.group_id));
+        let ids = Vec::from_iter(live.map(|group| group.group_id.clone()));
+        for (id, described) in self.source.members_at(broker, &ids).map_err(explain)? {
+            let Some(offsets) = offsets.get(&id) else { continue };
+            let difference = match described {
+                Ok(group) if group.members.is_empty() => None,
+                Ok(group) if group.lacks_assignments => {
+                    let what = "has members in the source, whose assignments are too large to read";
+                    Some(of_group(&id, Difference::passing, what, []))
+                }
+                Ok(group) => {
+                    let mut assigned = Vec::new();
+                    for (topic, indexes) in group.members.iter().flat_map(|it| &it.assignment) {
+                        assigned.extend(indexes.iter().map(|index| (topic.clone(), *index)));
+                    }
+                    let report_of = |topic: &str, index| self.copied.report(topic, index);
+                    compare::live_group(&id, offsets, &assigned, report_of)
+                }
+                Err(error) => {
+                    let what = format!("the members of group {id}");
+                    let difference = compare::unreadable(&what, &explain(error.clone()));
+                    // The group may just have been deleted.
+                    let is_passing = difference.is_passing || error.kind == ErrorKind::NotFound;
+                    Some(Difference { is_passing, ..difference }.named(DifferenceKind::Group, &id))
+                }
+            };
+            self.round.differences.extend(difference);
+        }
+        Ok(())
+    }
+
+    /// Gives a group the source's offsets, or notes why it keeps the `present` ones.
     fn write(
         &mut self,
-        coordinator: i32,
-        mut ids: Vec<String>,
-        wanted: &BTreeMap<String, GroupOffsets>,
+        group: &GroupHere<'_>,
+        of_source: &GroupOffsets,
+        present: &GroupOffsets,
     ) -> Result<()> {
-        // Only the first member gives a group its protocol type, and it stays after the last one.
-        let here = groups::list(self.target, coordinator)?;
-        let used = here.iter().filter(|group| !group.protocol_type.is_empty());
-        let used = BTreeSet::from_iter(used.map(|group| &group.group_id));
-        for id in ids.extract_if(.., |id| used.contains(id)) {
-            let why = "is not copied, because it has had members here. To copy it again, run \
-                       `ringlog group delete` here";
-            note(&mut self.round.warnings, &id, why);
+        let GroupHere { id, kind, coordinator, .. } = *group;
+        let mut wanted = GroupOffsets::new();
+        for (key, commit) in of_source {
+            let report = self.copied.report(&key.0, key.1).expect("the others were left out");
+            // An offset that a transaction is about to change stays as it is.
+            let commit = commit.as_ref().map(|commit| capped(commit, report));
+            wanted.insert(key.clone(), commit.or_else(|| present.get(key).cloned().flatten()));
         }
-        if ids.is_empty() {
+        if let Some(why) = group.obstacle() {
+            self.round.differences.extend(compare::unwritten_group(id, why, &wanted, present));
             return Ok(());
         }
-        for (id, present) in groups::offsets(self.target, coordinator, &ids, |_, _| true)? {
-            let present = present?;
-            let mut changed = Vec::new();
-            for (key, commit) in &wanted[&id] {
-                let report =
-                    Self::report(self.status, &key.0, key.1).expect("the others were left out");
-                let commit = commit.as_ref().map(|commit| capped(commit, report));
-                if present.get(key) != Some(&commit) {
-                    changed.extend(commit.map(|commit| (key.clone(), commit)));
-                }
+        let mut surplus = present.clone();
+        surplus.retain(|key, _| !wanted.contains_key(key));
+        let why = "the source has none there";
+        self.round.differences.extend(compare::unwritten_group(
+            id,
+            why,
+            &GroupOffsets::new(),
+            &surplus,
+        ));
+
+        let (may_write, renews) = match kind {
+            GroupKind::Consumer => (true, self.tasks.renews),
+            // Start offsets do not expire.
+            GroupKind::Share => (self.tasks.writes_shares, false),
+        };
+        let changed = wanted.iter().filter(|(key, it)| renews || present.get(*key) != Some(*it));
+        let changed =
+            Vec::from_iter(changed.filter_map(|(key, it)| Some((key.clone(), it.clone()?))));
+        if may_write
+            && !changed.is_empty()
+            && let Err(error) = kind.commit(self.target, coordinator, id, changed)
+        {
+            if error.is_transient() {
+                return Err(error);
             }
-            if !changed.is_empty()
-                && let Err(error) = groups::commit(self.target, coordinator, &id, changed)
-            {
-                if error.is_transient() {
-                    return Err(error);
-                }
-                let why = format!("cannot be committed here: {error}");
-                note(&mut self.round.warnings, &id, &why);
-                note(&mut self.round.waits_for, &id, &why);
-                continue;
-            }
-            self.round.groups += 1;
+            let what = format!("cannot be committed here: {error}");
+            self.round.differences.push(of_group(id, Difference::lasting, &what, wanted.keys()));
+            return Ok(());
         }
+        self.round.groups += usize::from(!wanted.is_empty());
         Ok(())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use ringlog_metadata::mirror::BrokerReport;
-    use ringlog_wire::ErrorCode;
-    use ringlog_wire::api::Api;
-    use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse};
-    use ringlog_wire::message::Message;
+/// A group of this cluster, which need not exist yet.
+struct GroupHere<'a> {
+    id: &'a str,
+    kind: GroupKind,
+    coordinator: i32,
+    listed: Option<&'a ListedGroup>,
+}
 
-    use super::*;
-
-    /// A cluster whose only broker lists no group, and answers FindCoordinator with this code.
-    struct WithoutGroups(ErrorCode);
-
-    impl Cluster for WithoutGroups {
-        fn broker_ids(&mut self) -> Result<Vec<i32>> {
-            Ok(vec![1])
-        }
-
-        fn ask<R: Message>(&mut self, _: Option<i32>, api: &Api, _: &impl Message) -> Result<R> {
-            if api.key != find_coordinator::API.key {
-                return Ok(R::default());
+impl GroupHere<'_> {
+    /// Why the mirror does not write to the group.
+    fn obstacle(&self) -> Option<&'static str> {
+        let listed = self.listed?;
+        match self.kind {
+            // Only the first member gives a group its protocol type, and it stays after the last.
+            GroupKind::Consumer if !listed.protocol_type.is_empty() => {
+                Some("it has had members here")
             }
-            let mut bytes = Vec::new();
-            FindCoordinatorResponse { error_code: self.0, ..Default::default() }
-                .write(3, &mut bytes);
-            Ok(R::read_at_most(3, &bytes, 1).unwrap())
-        }
-    }
-
-    #[test]
-    fn a_vanished_group_is_awaited_only_while_its_coordinator_is_offline() {
-        let status = &MirrorStatus::new("old".into(), BrokerReport::default());
-        let wanted = Regex::new("billing").unwrap();
-        let earlier = BTreeSet::from(["billing".to_string()]);
-        for (code, awaited) in [(ErrorCode::CoordinatorNotAvailable, 1), (ErrorCode::None, 0)] {
-            let [source, target] = &mut [WithoutGroups(code), WithoutGroups(code)];
-            let copier = OffsetCopier { source, target, status, round: OffsetsRound::default() };
-            let round = copier.run(&wanted, &earlier).unwrap();
-            assert_eq!((round.waits_for.len(), round.known.len()), (awaited, awaited));
+            GroupKind::Share if has_members(listed) => Some("it has members here"),
+            GroupKind::Consumer | GroupKind::Share => None,
         }
     }
 }

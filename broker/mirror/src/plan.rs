@@ -1,5 +1,7 @@
 //! Decides which changes an agent asks the controller for. Nothing here does I/O.
 
+use std::collections::BTreeMap;
+
 use ringlog_metadata::mirror::{MirrorChange, TopicOfSource, TopicPhase, TopicProgress};
 
 use crate::status::{MirrorStatus, TopicStatus};
@@ -21,7 +23,16 @@ pub fn finish_sealed(status: &MirrorStatus) -> Vec<MirrorChange> {
 /// The changes that save what the leaders have reached, for their successors.
 pub fn save_progress(status: &MirrorStatus) -> Vec<MirrorChange> {
     let copying = status.topics.values().filter(|topic| topic.phase().copies());
-    copying.filter_map(progress_of).map(MirrorChange::Progress).collect()
+    let progress = copying.clone().filter_map(progress_of).map(MirrorChange::Progress);
+    copying.filter_map(new_divergence).chain(progress).collect()
+}
+
+fn new_divergence(topic: &TopicStatus) -> Option<MirrorChange> {
+    let unsaved = topic.reports().filter(|it| topic.entry.state.divergence(it.partition).is_none());
+    let partitions =
+        BTreeMap::from_iter(unsaved.filter_map(|it| Some((it.partition, it.unsaved_divergence?))));
+    let id = topic.entry.id.clone();
+    (!partitions.is_empty()).then_some(MirrorChange::Diverged { id, partitions })
 }
 
 fn progress_of(topic: &TopicStatus) -> Option<TopicProgress> {
@@ -62,7 +73,7 @@ pub fn must_follow(status: &MirrorStatus, source: &TopicOfSource) -> bool {
 pub fn is_awaited(status: &MirrorStatus, topic: &str) -> bool {
     match status.topics.get(topic) {
         Some(topic) => topic.phase() == TopicPhase::Draining,
-        None => status.mirror.is_ending,
+        None => status.mirror.is_ending && status.is_draining(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads the topics of a mirror's source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
@@ -9,20 +9,25 @@ use ringlog_client::{
 };
 use ringlog_config::MirrorLogins;
 use ringlog_metadata::internal_topics::SCHEMAS_TOPIC;
-use ringlog_metadata::mirror::{self, FOLLOWED_SETTINGS, Mirror, TopicOfSource};
+use ringlog_metadata::mirror::{Mirror, TopicOfSource};
 use ringlog_metadata::names;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
-use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse, RESOURCE_TOPIC};
-use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
+use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
+use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse, MetadataResponseTopic};
+
+use crate::cluster::Cluster;
+use crate::compare::SourceBounds;
 
 /// How long a broker of the source may stay silent.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The limits of a response. They allow for a source with 200,000 partitions.
 const RESPONSE_BYTES_MAX: u32 = 32 << 20;
 const RESPONSE_ELEMENTS_MAX: usize = 1_600_000;
-/// The most topics whose settings one request asks for.
-const TOPICS_PER_REQUEST: usize = 500;
+/// Older versions of Metadata cannot forbid the creation of the topics that they name.
+const METADATA: Api = Api { min: 4, ..metadata::API };
+/// Kafka's tiered storage keeps its state in this topic, which it does not mark as internal.
+const REMOTE_LOG_METADATA_TOPIC: &str = "__remote_log_metadata";
 /// The most bytes of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
@@ -85,26 +90,25 @@ pub(crate) struct SourceTopics {
     pub topics: BTreeMap<String, TopicOfSource>,
     /// The topics that the source lists with an error.
     pub unavailable: Vec<String>,
-    /// Whether the pattern matches the topic of a schema registry, which is left out.
-    pub has_schemas: bool,
+    /// The ids of the leaders of each topic's partitions.
+    pub leaders: BTreeMap<String, Vec<i32>>,
 }
 
 /// Lists the topics that the login may describe, and that `is_wanted` chooses.
 pub(crate) fn topics(source: &mut Admin, is_wanted: impl Fn(&str) -> bool) -> Result<SourceTopics> {
     let request =
         MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
-    let response: MetadataResponse = source.call(&Api { min: 4, ..metadata::API }, &request)?;
+    let response: MetadataResponse = source.call(&METADATA, &request)?;
     check(response.error_code, &None)?;
     let cluster_id = response.cluster_id.unwrap_or_default();
     let mut found = SourceTopics { cluster_id, ..SourceTopics::default() };
     for mut topic in response.topics {
         let name = topic.name.unwrap_or_default();
         let is_valid = names::check_topic_name(&name).is_ok();
-        if !is_valid || topic.is_internal || names::is_internal(&name) || !is_wanted(&name) {
-            continue;
-        }
-        if name == SCHEMAS_TOPIC {
-            found.has_schemas = true;
+        let is_internal = topic.is_internal
+            || names::is_internal(&name)
+            || matches!(&*name, SCHEMAS_TOPIC | REMOTE_LOG_METADATA_TOPIC);
+        if !is_valid || is_internal || !is_wanted(&name) {
             continue;
         }
         if !topic.error_code.is_none() {
@@ -114,50 +118,48 @@ pub(crate) fn topics(source: &mut Admin, is_wanted: impl Fn(&str) -> bool) -> Re
         topic.partitions.sort_by_key(|partition| partition.partition_index);
         let id = Some(topic.topic_id).filter(|id| !id.is_zero()).map(|id| id.to_string());
         let epochs = topic.partitions.iter().map(|partition| partition.leader_epoch).collect();
+        let leaders = topic.partitions.iter().map(|partition| partition.leader_id).collect();
+        found.leaders.insert(name.clone(), leaders);
         found.topics.insert(name.clone(), TopicOfSource { name, id, epochs, settings: None });
     }
     Ok(found)
 }
 
-/// The settings of a source's topic.
-#[derive(Clone, Debug)]
-pub(crate) enum SourceSettings {
-    /// The effective values that this cluster takes, and the names of those that are invalid here.
-    Known { values: BTreeMap<String, String>, invalid: Vec<&'static str> },
-    /// The login lacks DescribeConfigs.
-    Forbidden,
+/// Describes one topic of either cluster, if it exists. A list of all topics would leave it out in
+/// silence if the login may not describe it.
+pub(crate) fn named_topic(
+    cluster: &mut impl Cluster,
+    name: &str,
+) -> Result<Option<MetadataResponseTopic>> {
+    let mut response: MetadataResponse =
+        cluster.ask(None, &METADATA, &requests::metadata(&[name], false))?;
+    let topic = response.topics.pop().ok_or("the response lacks the topic")?;
+    if topic.error_code == ErrorCode::UnknownTopicOrPartition {
+        return Ok(None);
+    }
+    check(topic.error_code, &None).map(|()| Some(topic))
 }
 
-/// Reads the effective settings of the named topics. A topic that the broker does not know yet has
-/// no entry.
-pub(crate) fn settings(
+/// The bounds of the `named` topics, which are among those that were `found`.
+pub(crate) fn bounds(
     source: &mut Admin,
-    topics: &[&str],
-) -> Result<BTreeMap<String, SourceSettings>> {
-    let mut found = BTreeMap::new();
-    for topics in topics.chunks(TOPICS_PER_REQUEST) {
-        let request = requests::describe_configs(RESOURCE_TOPIC, topics, Some(&FOLLOWED_SETTINGS));
-        let response: DescribeConfigsResponse = source.call(&describe_configs::API, &request)?;
-        for result in response.results.into_iter().filter(|it| topics.contains(&&*it.resource_name))
-        {
-            if result.error_code == ErrorCode::TopicAuthorizationFailed {
-                found.insert(result.resource_name, SourceSettings::Forbidden);
-            } else if result.error_code.is_none() {
-                let mut values = BTreeMap::new();
-                let mut invalid = Vec::new();
-                for name in FOLLOWED_SETTINGS {
-                    let config = result.configs.iter().find(|config| config.name == name);
-                    match config.and_then(|config| config.value.as_deref()) {
-                        Some(value) if mirror::is_followed(name, value) => {
-                            values.insert(name.to_string(), value.to_string());
-                        }
-                        Some(_) => invalid.push(name),
-                        None => {}
-                    }
-                }
-                found.insert(result.resource_name, SourceSettings::Known { values, invalid });
-            }
-        }
+    found: &SourceTopics,
+    named: &BTreeSet<String>,
+) -> Result<BTreeMap<String, Result<SourceBounds>>> {
+    if named.is_empty() {
+        return Ok(BTreeMap::new());
     }
-    Ok(found)
+    source.layout(&Vec::from_iter(named.iter().cloned())).map_err(explain)?;
+    let indexes = |name: &String| Vec::from_iter(0..found.leaders[name].len() as i32);
+    let partitions = named.iter().map(|name| (name.clone(), indexes(name))).collect();
+    let starts = source.list_offsets_of(&partitions, EARLIEST);
+    let ends = source.list_offsets_of(&partitions, LATEST);
+    let both = starts.into_iter().zip(ends.into_values()).map(|((name, starts), ends)| {
+        let bounds = starts.and_then(|starts| {
+            let ends = ends?.into_values().collect();
+            Ok(SourceBounds { starts: starts.into_values().collect(), ends })
+        });
+        (name, bounds.map_err(explain))
+    });
+    Ok(both.collect())
 }

@@ -7,9 +7,6 @@ use ringlog_metadata::mirror::{
 };
 use serde::Serialize;
 
-/// A copy that is at most this many milliseconds behind has caught up.
-const CAUGHT_UP_MS: i64 = 10_000;
-
 /// A mirror and how far it has come.
 #[derive(Clone, Debug)]
 pub struct MirrorStatus {
@@ -183,7 +180,7 @@ fn summarize(report: Option<&PartitionReport>) -> Summary {
         CopyState::Stopped
     } else if !report.is_attached {
         CopyState::Connecting
-    } else if report.complete_at_ms.is_none() || report.lag_ms > CAUGHT_UP_MS {
+    } else if !report.has_caught_up() {
         CopyState::CatchingUp
     } else {
         CopyState::Mirroring
@@ -230,6 +227,7 @@ impl MirrorStatus {
     pub fn summary(&self) -> Summary {
         let has_problem = self.agent.as_ref().is_some_and(|agent| agent.problem.is_some());
         let state = match &self.mirror {
+            Mirror { is_draining: true, .. } => CopyState::Promoting,
             Mirror { is_ending: true, .. } => CopyState::Promoted,
             Mirror { is_paused: true, .. } => CopyState::Paused,
             _ if has_problem => CopyState::Stopped,
@@ -242,7 +240,13 @@ impl MirrorStatus {
 
     /// Whether a planned promotion waits for the source.
     pub fn is_draining(&self) -> bool {
-        self.topics_in(TopicPhase::Draining).next().is_some()
+        self.mirror.is_draining || self.topics_in(TopicPhase::Draining).next().is_some()
+    }
+
+    /// Whether the whole mirror was promoted or failed over, and needs its source no more.
+    pub fn has_ended(&self) -> bool {
+        let is_copying = self.topics.values().any(|topic| topic.phase().copies());
+        self.mirror.is_ending && !self.mirror.is_draining && !is_copying
     }
 
     /// The status without its single partitions.

@@ -193,12 +193,16 @@ fn run_agent(node: &Arc<Node>, name: &str, must_stop: &AtomicBool) {
         };
         // A promotion waits while applications are down, and a failure may have been a timeout.
         let is_urgent = !report.waits_for.is_empty();
-        let pause = if is_urgent { ROUND_PAUSE } else { (now() - began) * PAUSE_FACTOR };
+        let pause = match report.partitions_to_compare {
+            1.. => Duration::ZERO,
+            _ if is_urgent => ROUND_PAUSE,
+            _ => ((now() - began) * PAUSE_FACTOR).clamp(ROUND_PAUSE, ROUND_PAUSE_MAX),
+        };
         let mut status = node.status.lock();
         if !must_stop.load(Ordering::Relaxed) {
             status.mirrors.agents.insert(name.into(), Arc::new(report));
         }
         drop(status);
-        std::thread::park_timeout(pause.clamp(ROUND_PAUSE, ROUND_PAUSE_MAX));
+        std::thread::park_timeout(pause);
     }
 }

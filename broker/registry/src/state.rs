@@ -15,7 +15,7 @@ use crate::record::{
     StoredVersion, has_context, name_in_context,
 };
 use crate::rights::topic_of;
-use crate::schema::{Guid, SchemaId, SubjectVersion, to_json};
+use crate::schema::{Guid, Schema, SchemaId, SubjectVersion, to_json};
 use crate::settings::{CompatibilityConfig, ModeRecordValue, RegistryMode};
 use crate::versions::{SchemaVersions, VersionFilter};
 
@@ -120,6 +120,21 @@ impl Registry {
             bytes,
             is_full: bytes >= self.bytes_max,
         }
+    }
+
+    /// All versions with their ids, including the soft-deleted ones.
+    pub fn version_ids(&self) -> impl Iterator<Item = (&SubjectVersion, SchemaId)> {
+        self.versions.of(None, VersionFilter::All).map(|version| (version.name, version.entry.id))
+    }
+
+    /// The id of a version, even if that is soft-deleted.
+    pub fn id_of(&self, name: &SubjectVersion) -> Option<SchemaId> {
+        self.versions.get(name).map(|version| version.entry.id)
+    }
+
+    /// The schema with this id.
+    pub fn schema_with_id(&self, id: SchemaId) -> Option<&Schema> {
+        self.versions.schema(id).map(|entry| &entry.schema)
     }
 
     /// Applies the topic's next record. `author` is its header [`crate::AUTHOR_HEADER`]. An error

@@ -436,7 +436,7 @@ type Rows = BTreeSet<Acl>;
 
 /// One line of the table. `numbers` are the resource type, the pattern type, the operation and the
 /// permission, and `texts` are the name, the principal and the host.
-fn row(numbers: [i8; 4], texts: [&str; 3]) -> Acl {
+pub(crate) fn row(numbers: [i8; 4], texts: [&str; 3]) -> Acl {
     let [kind, pattern_type, code, permission] = numbers;
     let [name, principal, host] = texts.map(String::from);
     Acl {

@@ -261,15 +261,33 @@ pub fn alter(
     entity: &QuotaEntity,
     ops: Vec<OpData>,
 ) -> Result<(), Error> {
-    let parts = entity.parts().map(|(kind, name)| EntityData {
-        entity_type: kind.into(),
-        entity_name: name.map(String::from),
-    });
-    let entries = vec![EntryData { entity: parts.collect(), ops }];
-    let request = AlterClientQuotasRequest { entries, validate_only: false };
-    let response: AlterClientQuotasResponse = client.call(&alter_client_quotas::API, &request)?;
-    let result = response.entries.first().ok_or("the broker's response has no result")?;
-    check(result.error_code, &result.error_message)
+    alter_all(client, &[(entity.clone(), ops)])
+}
+
+/// Like [`alter`], for many entities. It ends with the first request in which one is refused.
+pub(crate) fn alter_all(
+    client: &mut BrokerClient,
+    changes: &[(QuotaEntity, Vec<OpData>)],
+) -> Result<(), Error> {
+    /// This is well below the most records that a controller writes at once.
+    const ENTITIES_PER_REQUEST_MAX: usize = 1000;
+    for changes in changes.chunks(ENTITIES_PER_REQUEST_MAX) {
+        let entries = changes.iter().map(|(entity, ops)| {
+            let parts = entity.parts().map(|(kind, name)| EntityData {
+                entity_type: kind.into(),
+                entity_name: name.map(String::from),
+            });
+            EntryData { entity: parts.collect(), ops: ops.clone() }
+        });
+        let request = AlterClientQuotasRequest { entries: entries.collect(), validate_only: false };
+        let response: AlterClientQuotasResponse =
+            client.call(&alter_client_quotas::API, &request)?;
+        if response.entries.len() < changes.len() {
+            return Err("the broker's response lacks a result".into());
+        }
+        response.entries.iter().try_for_each(|it| check(it.error_code, &it.error_message))?;
+    }
+    Ok(())
 }
 
 /// Names an entity, for example as `user alice with client-id (default)`.

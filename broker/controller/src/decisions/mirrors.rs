@@ -9,11 +9,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use ringlog_metadata::broker_config::HIGHEST_SCHEMA_ID;
 use ringlog_metadata::config_value::is_true;
 use ringlog_metadata::image::{NO_LEADER, RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_metadata::internal_topics::highest_schema_id;
 use ringlog_metadata::mirror::{
-    self, CompleteAt, EPOCH_GAP, FOLLOWED_SETTINGS, Mirror, MirrorChange, MirrorOptions,
-    MirrorTopic, PRODUCER_ID_RANGE, TOPIC_SETTING, TopicOfSource, TopicPhase, TopicProgress,
+    self, CompleteAt, EPOCH_GAP, FLUSH_SETTINGS, FOLLOWED_SETTINGS, Mirror, MirrorChange,
+    MirrorOptions, MirrorTopic, PRODUCER_ID_RANGE, TOPIC_SETTING, TopicOfSource, TopicPhase,
+    TopicProgress,
 };
 use ringlog_metadata::{MetadataError, TopicImage, names, topic_config};
 use ringlog_wire::api::create_partitions::CreatePartitionsTopic;
@@ -30,8 +33,9 @@ use super::machine::{Batches, Controller};
 const MIRRORS_MAX: usize = 64;
 /// The most partitions of one mirror, for each broker of this cluster.
 const PARTITIONS_PER_BROKER_MAX: usize = 10_000;
-/// The most bytes of a mirror's encoded definition, which has to fit into a Config record.
-const DEFINITION_BYTES_MAX: usize = 16 << 10;
+/// The most bytes of a mirror's encoded definition, which has to fit into a Config record. The
+/// names of its fields take a part.
+const DEFINITION_BYTES_MAX: usize = (16 << 10) + 256;
 /// The most bytes of a mirror's name, or of an id in its source.
 const WORD_BYTES_MAX: usize = 64;
 /// A new mirror skips up to this many ranges of producer ids. The number is random, so that two
@@ -82,9 +86,11 @@ impl Controller {
         if records.is_empty() {
             return Ok(());
         }
-        // These two may be too large for one batch. Their last record completes them, so they
-        // can be repeated if a crash cuts them off.
-        if matches!(change, MirrorChange::Finish(_) | MirrorChange::Delete { .. }) {
+        // These may be too large for one batch. They can be repeated if a crash cuts them off.
+        if matches!(
+            change,
+            MirrorChange::Finish(_) | MirrorChange::Delete { .. } | MirrorChange::ImportUsers(_)
+        ) {
             self.append_split(now_ms, records, out);
             return Ok(());
         }
@@ -162,12 +168,38 @@ impl Controller {
                     topic.skips_lost = true;
                 }
             }
-            MirrorChange::Promote(_) if existing.mirror.is_paused => {
+            MirrorChange::Retry(topics) => {
+                existing.chosen(topics)?.for_each(|topic| topic.diverged.clear());
+            }
+            MirrorChange::Promote { .. } | MirrorChange::Check { .. }
+                if existing.mirror.is_paused =>
+            {
                 let text = "The mirror is paused. Resume it, or fail over without the source.";
                 return refuse(ErrorCode::InvalidRequest, text);
             }
-            MirrorChange::Promote(topics) => existing.advance(topics, TopicPhase::Draining)?,
-            MirrorChange::Failover(topics) => existing.advance(topics, TopicPhase::Sealing)?,
+            MirrorChange::Check { number, topics } => {
+                existing.mirror.check_asked = existing.mirror.check_asked.max(*number);
+                existing.mirror.check_topics.clone_from(topics);
+            }
+            MirrorChange::Checked(number) => {
+                existing.mirror.check_done = existing.mirror.check_done.max(*number);
+            }
+            MirrorChange::ImportUsers(credentials) => return self.import_users(credentials),
+            MirrorChange::Promote { topics, left_out } => existing.promote(topics, left_out)?,
+            MirrorChange::Failover(topics) => {
+                existing.advance(topics, TopicPhase::Sealing)?;
+                existing.mirror.is_draining &= !topics.is_empty();
+            }
+            MirrorChange::Diverged { id, partitions } => {
+                let (_, state) = self.topic_with_id(&mut existing, id)?;
+                for (index, why) in partitions.iter().filter(|(index, _)| **index >= 0) {
+                    state.diverge(*index, *why);
+                }
+            }
+            MirrorChange::ReserveSchemaIds(id) => {
+                let highest = highest_schema_id(self.image()).max(*id);
+                return Ok(vec![cluster_record(HIGHEST_SCHEMA_ID, Some(highest.to_string()))]);
+            }
             MirrorChange::Delete { with_topics } => {
                 return self.delete_mirror(&existing, *with_topics);
             }
@@ -181,6 +213,11 @@ impl Controller {
                     state.phase = TopicPhase::Sealing;
                     state.promoted_at = Some(*source_end);
                 }
+                // A topic that was added meanwhile needs a comparison of its own.
+                if existing.topics.values().all(|topic| topic.phase != TopicPhase::Draining) {
+                    existing.mirror.is_draining = false;
+                    existing.mirror.left_out.clear();
+                }
             }
             MirrorChange::Finish(id) => {
                 let (topic, state) = self.topic_in(&mut existing, id, TopicPhase::Sealing)?;
@@ -188,6 +225,7 @@ impl Controller {
                 return Ok(promotion_records(topic, state));
             }
         }
+        check_definition(&existing.mirror)?;
         Ok(existing.records())
     }
 
@@ -322,7 +360,8 @@ impl Controller {
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), MetadataError> {
         // A topic that appears while the whole mirror drains is promoted with the others.
-        let is_draining = existing.topics.values().any(|it| it.phase == TopicPhase::Draining);
+        let is_draining = existing.mirror.is_draining
+            || existing.topics.values().any(|topic| topic.phase == TopicPhase::Draining);
         let phase = match (existing.mirror.is_ending, is_draining) {
             (false, _) => TopicPhase::Copying,
             (true, true) => TopicPhase::Draining,
@@ -349,6 +388,7 @@ impl Controller {
             skips_lost: false,
             complete_at: self.complete_at(wall_ms, Some(&settings)),
             promoted_at: None,
+            diverged: BTreeMap::new(),
         };
         topic.configs.insert(TOPIC_SETTING.into(), mirror::encode(&state));
         self.records_of(&source.name, topic, records);
@@ -370,7 +410,8 @@ impl Controller {
             let borrowed = settings.iter().map(|(name, value)| (&**name, &**value)).collect();
             topic_config::check(self.config_sources(), &borrowed)
                 .map_err(|error| MetadataError::new(ErrorCode::InvalidConfig, error))?;
-            for name in FOLLOWED_SETTINGS {
+            let flushes = FLUSH_SETTINGS.into_iter().filter(|name| settings.contains_key(*name));
+            for name in FOLLOWED_SETTINGS.into_iter().chain(flushes) {
                 records.push(setting_record(&source.name, name, settings.get(name).cloned()));
             }
         }
@@ -454,8 +495,17 @@ impl ExistingMirror<'_> {
         Ok(())
     }
 
+    fn promote(&mut self, names: &[String], left_out: &[String]) -> Result<(), MetadataError> {
+        // A late repetition must not open a mirror again that has ended.
+        self.mirror.is_draining |= names.is_empty() && !self.mirror.is_ending;
+        self.mirror.left_out = left_out.to_vec();
+        self.advance(names, TopicPhase::Draining)
+    }
+
     fn resume(&mut self) {
         self.mirror.is_paused = false;
+        self.mirror.left_out.clear();
+        self.mirror.is_ending &= !std::mem::take(&mut self.mirror.is_draining);
         for topic in self.topics.values_mut().filter(|topic| topic.phase == TopicPhase::Draining) {
             topic.phase = TopicPhase::Copying;
             self.mirror.is_ending = false;
@@ -481,10 +531,18 @@ fn with_options(mut mirror: Mirror, options: &MirrorOptions) -> Result<Mirror, M
     if mirror.source_addresses().is_none() {
         return refuse(ErrorCode::InvalidRequest, "Give the source as HOST:PORT,HOST:PORT.");
     }
-    if mirror::encode(&mirror).len() > DEFINITION_BYTES_MAX {
-        return refuse(ErrorCode::InvalidRequest, "The mirror's options have more than 16 KiB.");
+    check_definition(&mirror).map(|()| mirror)
+}
+
+fn check_definition(mirror: &Mirror) -> Result<(), MetadataError> {
+    // The state grows a little by itself, which must not block the next change.
+    let options =
+        Mirror { source_cluster_id: None, check_asked: 0, check_done: 0, ..mirror.clone() };
+    if mirror::encode(&options).len() > DEFINITION_BYTES_MAX {
+        let text = "The mirror's options and the names that are left out have more than 16 KiB.";
+        return refuse(ErrorCode::InvalidRequest, text);
     }
-    Ok(mirror)
+    Ok(())
 }
 
 /// Makes a sealed topic writable. Each leader gets a new epoch first, so that no epoch has both the
@@ -504,11 +562,15 @@ fn promotion_records(topic: &TopicImage, state: &MirrorTopic) -> Vec<MetadataRec
 }
 
 fn mirror_record(name: &str, mirror: Option<&Mirror>) -> MetadataRecord {
+    cluster_record(&mirror::setting_of(name), mirror.map(mirror::encode))
+}
+
+fn cluster_record(name: &str, value: Option<String>) -> MetadataRecord {
     MetadataRecord::Config(ConfigRecord {
         resource_type: RESOURCE_BROKER,
         resource_name: String::new(),
-        name: mirror::setting_of(name),
-        value: mirror.map(mirror::encode),
+        name: name.into(),
+        value,
     })
 }
 

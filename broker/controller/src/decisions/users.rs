@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_metadata::MetadataError;
+use ringlog_metadata::mirror::ImportedCredential;
 use ringlog_wire::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -155,13 +156,54 @@ impl Controller {
 
     fn upsertion(&self, asked: &ScramCredentialUpsertion) -> Decision {
         let hash = self.check_user(&asked.name, asked.mechanism)?;
-        let why = if !scram::ITERATIONS.contains(&(asked.iterations as u32)) {
-            "The number of iterations must be from 4096 to 16384."
-        } else if asked.name.len().max(asked.salt.len()) > FIELD_BYTES_MAX {
-            "The user's name and the salt may have at most 1024 bytes each."
-        } else {
-            return Ok(credential(hash, asked));
-        };
-        Err(MetadataError::new(ErrorCode::UnacceptableCredential, why))
+        check_limits(&asked.name, &asked.salt, asked.iterations)?;
+        Ok(credential(hash, asked))
     }
+
+    /// The records for those of a source's credentials whose users are not known here. A user who
+    /// has only one mechanism here must not get the other with the source's password.
+    pub(super) fn import_users(
+        &self,
+        credentials: &[ImportedCredential],
+    ) -> Result<Vec<MetadataRecord>, MetadataError> {
+        let mut records = Vec::new();
+        for imported in credentials {
+            let ImportedCredential { name, mechanism, salt, stored_key, server_key, iterations } =
+                imported.clone();
+            let key_bytes = self.check_user(&name, mechanism)?.keys(&[]).stored_key.len();
+            check_limits(&name, &salt, iterations)?;
+            if stored_key.len() != key_bytes || server_key.len() != key_bytes {
+                let text = format!("The keys of user {name} do not have {key_bytes} bytes.");
+                return Err(MetadataError::new(ErrorCode::UnacceptableCredential, text));
+            }
+            if self
+                .image()
+                .security
+                .scram_credentials(&name)
+                .next()
+                .is_none_or(|it| it.name != name)
+            {
+                records.push(MetadataRecord::UserScramCredential(UserScramCredentialRecord {
+                    name,
+                    mechanism,
+                    salt,
+                    stored_key,
+                    server_key,
+                    iterations,
+                }));
+            }
+        }
+        Ok(records)
+    }
+}
+
+fn check_limits(name: &str, salt: &[u8], iterations: i32) -> Result<(), MetadataError> {
+    let why = if !scram::ITERATIONS.contains(&(iterations as u32)) {
+        "The number of iterations must be from 4096 to 16384."
+    } else if name.len().max(salt.len()) > FIELD_BYTES_MAX {
+        "The user's name and the salt may have at most 1024 bytes each."
+    } else {
+        return Ok(());
+    };
+    Err(MetadataError::new(ErrorCode::UnacceptableCredential, why))
 }

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::Divergence;
+
 /// The options that an operator gives a mirror. `None` keeps the present value, or the default.
 /// [`Mirror`](super::Mirror) explains the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +51,18 @@ pub struct TopicProgress {
     pub complete_at_ms: Option<i64>,
 }
 
+/// The SCRAM keys of one of the source's users. They verify a password, but do not reveal it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "they are the fields of Kafka's UserScramCredentialRecord")]
+pub struct ImportedCredential {
+    pub name: String,
+    pub mechanism: i8,
+    pub salt: Vec<u8>,
+    pub stored_key: Vec<u8>,
+    pub server_key: Vec<u8>,
+    pub iterations: i32,
+}
+
 /// A change of one mirror. Where it has a list of topics, an empty list means all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -63,8 +77,24 @@ pub enum MirrorChange {
     Resume,
     /// Lets the partitions of these topics restart after records that the source no longer has.
     SkipLost(Vec<String>),
-    /// Promotes these topics once nothing is missing.
-    Promote(Vec<String>),
+    /// Lets the diverged partitions of these topics test their source again.
+    Retry(Vec<String>),
+    /// Asks the agent for a comparison.
+    Check {
+        /// The comparison's number.
+        number: u64,
+        /// A regular expression for the topics whose records are compared, or `None` for all.
+        topics: Option<String>,
+    },
+    /// Adds the credentials that this cluster lacks, and replaces none.
+    ImportUsers(Vec<ImportedCredential>),
+    /// Promotes topics once a comparison finds no difference.
+    Promote {
+        /// The topics.
+        topics: Vec<String>,
+        /// The names of the differences that the operator accepts.
+        left_out: Vec<String>,
+    },
     /// Promotes these topics with the records that they have.
     Failover(Vec<String>),
     /// Deletes the mirror. Its promoted topics stay.
@@ -81,6 +111,17 @@ pub enum MirrorChange {
     },
     /// From the agent: saves what a topic's leaders have reached.
     Progress(TopicProgress),
+    /// From the agent: the comparison with this number has ended.
+    Checked(u64),
+    /// From the agent: stops partitions until the operator decides.
+    Diverged {
+        /// The id of this cluster's topic.
+        id: String,
+        /// The reasons, by the indexes of the partitions.
+        partitions: BTreeMap<i32, Divergence>,
+    },
+    /// From the agent: the registry must not give out the ids up to this one.
+    ReserveSchemaIds(i32),
     /// From the agent: these draining topics lack nothing. Each has the id of this cluster's topic,
     /// and the sum of the source's end offsets.
     Seal(Vec<(String, i64)>),

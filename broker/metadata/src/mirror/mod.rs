@@ -14,11 +14,13 @@
 //!   writes to a mirror topic.
 
 mod change;
+mod difference;
 mod report;
 
 use std::collections::BTreeMap;
 
-pub use change::{MirrorChange, MirrorOptions, TopicOfSource, TopicProgress};
+pub use change::{ImportedCredential, MirrorChange, MirrorOptions, TopicOfSource, TopicProgress};
+pub use difference::{Difference, DifferenceKind};
 pub use report::{AgentReport, BrokerReport, PartitionReport, TopicEntry};
 use ringlog_wire::Address;
 use serde::de::DeserializeOwned;
@@ -62,6 +64,10 @@ pub const FOLLOWED_SETTINGS: [&str; 13] = [
     "segment.ms",
 ];
 
+/// A copy takes these settings only if its source has a limit there, and never loses them. So a
+/// source without one does not weaken what this cluster's operator has chosen.
+pub const FLUSH_SETTINGS: [&str; 2] = ["flush.messages", "flush.ms"];
+
 /// The most bytes in the value of a followed setting. A valid value is far shorter.
 const VALUE_BYTES_MAX: usize = 64;
 
@@ -86,6 +92,21 @@ pub struct Mirror {
     pub is_paused: bool,
     /// Whether the whole mirror was promoted or failed over.
     pub is_ending: bool,
+    /// Whether the promotion of the whole mirror still waits for the agent's last comparison.
+    #[serde(default)]
+    pub is_draining: bool,
+    /// The names of the [differences](Difference) that the waiting promotion accepts.
+    #[serde(default)]
+    pub left_out: Vec<String>,
+    /// The number of the last comparison that an operator has asked for.
+    #[serde(default)]
+    pub check_asked: u64,
+    /// A regular expression for the topics whose records that comparison reads, or `None` for all.
+    #[serde(default)]
+    pub check_topics: Option<String>,
+    /// The number of the last comparison that has ended.
+    #[serde(default)]
+    pub check_done: u64,
 }
 
 impl Mirror {
@@ -133,6 +154,25 @@ pub struct CompleteAt {
     pub delete_retention_ms: i64,
 }
 
+/// How a partition's source has turned out to have another history than the copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Divergence {
+    /// The source lacks the copy's last records, or has others at their offsets.
+    Truncated,
+    /// The source's topic has another id.
+    Recreated,
+    /// The source may have dropped the marker of a transaction that is open in the copy.
+    Markers,
+    /// A comparison has found other records.
+    Records,
+}
+
+/// In [`MirrorTopic::diverged`], this index stands for all partitions.
+const ALL_PARTITIONS: i32 = -1;
+/// With more diverged partitions, the whole topic stops. Its state has to fit into a setting.
+const DIVERGED_MAX: usize = 1000;
+
 /// The state of a topic that a mirror has created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopic {
@@ -152,6 +192,25 @@ pub struct MirrorTopic {
     pub complete_at: CompleteAt,
     /// After a planned promotion, the sum of the end offsets that the source then had.
     pub promoted_at: Option<i64>,
+    /// The partitions that copy nothing until the operator decides. The source could later lose
+    /// the evidence, for example by compaction.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub diverged: BTreeMap<i32, Divergence>,
+}
+
+impl MirrorTopic {
+    /// Why the partition `index` stays stopped, if it does.
+    pub fn divergence(&self, index: i32) -> Option<Divergence> {
+        self.diverged.get(&index).or(self.diverged.get(&ALL_PARTITIONS)).copied()
+    }
+
+    /// Stops a partition. Its first reason stays.
+    pub fn diverge(&mut self, index: i32, why: Divergence) {
+        if self.divergence(index).is_none() {
+            let is_full = self.diverged.len() >= DIVERGED_MAX;
+            self.diverged.insert(if is_full { ALL_PARTITIONS } else { index }, why);
+        }
+    }
 }
 
 fn decode<T: DeserializeOwned>(value: &str) -> Option<T> {
@@ -176,7 +235,8 @@ pub fn is_state(setting: &str) -> bool {
 /// Whether a mirror topic takes this setting from its source. An older Kafka may allow a value that
 /// is invalid here.
 pub fn is_followed(setting: &str, value: &str) -> bool {
-    let known = topic_config::find(setting).filter(|_| FOLLOWED_SETTINGS.contains(&setting));
+    let is_listed = FOLLOWED_SETTINGS.contains(&setting) || FLUSH_SETTINGS.contains(&setting);
+    let known = topic_config::find(setting).filter(|_| is_listed);
     value.len() <= VALUE_BYTES_MAX
         && known.is_some_and(|known| check_value(setting, known.kind, value).is_ok())
 }

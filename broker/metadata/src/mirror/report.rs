@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{FOLLOWED_SETTINGS, Mirror, MirrorTopic};
+use super::{Difference, Divergence, FLUSH_SETTINGS, FOLLOWED_SETTINGS, Mirror, MirrorTopic};
 use crate::MetadataImage;
 use crate::image::RESOURCE_TOPIC;
 
@@ -34,6 +34,16 @@ pub struct PartitionReport {
     pub lag_ms: i64,
     /// Whether the source is known to continue the copy, and all in-sync replicas have its start.
     pub is_attached: bool,
+    /// Since this time, in milliseconds since 1970, the leader has followed the source without a
+    /// break. A comparison of the records holds for as long as this stays the same.
+    #[serde(default)]
+    pub unbroken_since_ms: i64,
+    /// Whether compaction in the source may have hidden a difference since that break.
+    #[serde(default)]
+    pub needs_comparison: bool,
+    /// Present if the leader has found another history in the source, until the metadata has that.
+    #[serde(default)]
+    pub unsaved_divergence: Option<Divergence>,
     /// How many of the source's transactions are open in the copy.
     pub open_transactions: usize,
     /// Whether the copy has ended, has no open transaction, and is on all in-sync replicas.
@@ -43,6 +53,12 @@ pub struct PartitionReport {
 }
 
 impl PartitionReport {
+    /// Whether the copy is at most a few seconds behind.
+    pub fn has_caught_up(&self) -> bool {
+        const LAG_MS_MAX: i64 = 10_000;
+        self.complete_at_ms.is_some() && self.lag_ms <= LAG_MS_MAX
+    }
+
     /// How many offsets the copy lacks, as far as that is known.
     pub fn lag(&self) -> Option<i64> {
         Some(self.source_end?.saturating_sub(self.end).max(0))
@@ -54,12 +70,21 @@ impl PartitionReport {
 pub struct AgentReport {
     /// Why the round has failed, so that topics, settings and offsets do not follow.
     pub problem: Option<String>,
-    /// What is not copied, and why.
+    /// What is not copied, and why. The list may be cut.
     pub warnings: Vec<String>,
     /// How many groups have offsets that follow the source.
     pub groups: usize,
     /// What a planned promotion still waits for.
     pub waits_for: Vec<String>,
+    /// All that the last full comparison has found, if that is recent.
+    #[serde(default)]
+    pub differences: Option<Vec<Difference>>,
+    /// That comparison answers the checks up to this number.
+    #[serde(default)]
+    pub check_done: u64,
+    /// How many partitions wait for the comparison of their records.
+    #[serde(default)]
+    pub partitions_to_compare: usize,
 }
 
 /// A mirror topic in the metadata.
@@ -69,7 +94,7 @@ pub struct TopicEntry {
     pub id: String,
     /// The leader epoch of each partition.
     pub epochs: Vec<i32>,
-    /// The topic's values of the [`FOLLOWED_SETTINGS`].
+    /// The topic's values of the [`FOLLOWED_SETTINGS`] and the [`FLUSH_SETTINGS`].
     pub settings: BTreeMap<String, String>,
     /// The topic's state.
     pub state: MirrorTopic,
@@ -96,7 +121,9 @@ impl BrokerReport {
             let Some(topic) = image.topic_named(&topic_name) else { continue };
             let own = image.configs_of(RESOURCE_TOPIC, &topic_name);
             let mut settings = own.map(|own| (**own).clone()).unwrap_or_default();
-            settings.retain(|setting, _| FOLLOWED_SETTINGS.contains(&setting.as_str()));
+            settings.retain(|setting, _| {
+                FOLLOWED_SETTINGS.contains(&&**setting) || FLUSH_SETTINGS.contains(&&**setting)
+            });
             let epochs = topic.partitions.values().map(|it| it.leader_epoch).collect();
             let entry = TopicEntry { id: topic.id.to_string(), epochs, settings, state };
             topics.insert(topic_name, entry);

@@ -207,7 +207,7 @@ impl SourceFetcher {
         for &topic_partition in &self.due {
             let route = copied.partitions.get(&topic_partition).and_then(|it| it.route);
             let leader_epoch = route.map_or(-1, |route| route.leader_epoch);
-            match copied.question(cx, topic_partition) {
+            match copied.question(cx, topic_partition, version > FETCH_BY_NAME.max) {
                 Question::Records { offset, last_epoch } => {
                     let knows_epochs = version >= 12 && leader_epoch >= 0;
                     let last_epoch = if knows_epochs { last_epoch } else { -1 };

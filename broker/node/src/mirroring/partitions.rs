@@ -155,6 +155,24 @@ impl CopiedPartitions {
         }
     }
 
+    /// Takes a partition's route away, because the mirror or the state of its topic has changed.
+    pub fn interrupt(&mut self, cx: &Context<'_>, topic_partition: TopicPartition) {
+        if let Some(copied) = self.partitions.get_mut(&topic_partition)
+            && let Some(partition) = copied.leader(cx.logs)
+        {
+            copied.copier.detach(partition);
+            copied.copier.reconfigure(partition, &self.topics[&topic_partition.topic].state);
+        }
+        self.unroute(topic_partition, cx.reactor.now());
+    }
+
+    /// Whether a partition needs its source.
+    pub fn is_copying(&self, topic_partition: TopicPartition) -> bool {
+        let topic = &self.topics[&topic_partition.topic].state;
+        let copier = &self.partitions[&topic_partition].copier;
+        topic.phase.copies() && copier.divergence(topic, topic_partition.index).is_none()
+    }
+
     /// Takes a partition away from its fetcher, until `retry_at` at least.
     pub fn unroute(&mut self, topic_partition: TopicPartition, retry_at: Instant) {
         self.retry_at = Some(self.retry_at.map_or(retry_at, |at| at.min(retry_at)));
@@ -177,21 +195,27 @@ impl CopiedPartitions {
         if let Some(partition) = copied.leader(cx.logs) {
             copied.copier.failed(partition, steady_ms, problem);
         }
-        let is_known = copied.copier.problem(steady_ms).is_some();
+        let topic = &self.topics[&topic_partition.topic].state;
+        let is_known = copied.copier.problem(topic, topic_partition.index, steady_ms).is_some();
         let pause = if is_known { LONG_PAUSE } else { SHORT_PAUSE };
         self.unroute(topic_partition, cx.reactor.now() + pause);
     }
 
     /// What to ask the source about a partition. This never returns [`Question::OwnBatch`], but
     /// reads that batch.
-    pub fn question(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) -> Question {
+    pub fn question(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        names_topic_id: bool,
+    ) -> Question {
         let Some(copied) = self.partitions.get_mut(&topic_partition) else { return Question::Wait };
         if !copied.may_change(cx) || copied.is_reading {
             return Question::Wait;
         }
         let log_key = copied.log_key;
         let partition = copied.leader(cx.logs).expect("it may be changed");
-        let from = match copied.copier.question(partition, cx.reactor.steady_ms()) {
+        let from = match copied.copier.question(partition, cx.reactor.steady_ms(), names_topic_id) {
             Question::OwnBatch(offset) => offset,
             question => return question,
         };
@@ -320,7 +344,8 @@ impl CopiedPartitions {
         self.drop_ended(cx.logs);
         for (topic_partition, copied) in &mut self.partitions {
             let topic = &self.topics[&topic_partition.topic];
-            if copied.copier.needs_maintenance(&topic.state) {
+            let partition = copied.leader(cx.logs).expect("the others were dropped");
+            if copied.copier.needs_maintenance(partition, &topic.state) {
                 cx.store().reclaim_for_records(0);
                 let aborted = copied.change(cx, &topic.state, |copier, target, memory| {
                     copier.maintain(target, memory)
@@ -330,12 +355,13 @@ impl CopiedPartitions {
             let partition = copied.leader(cx.logs).expect("the others were dropped");
             reports.push(copied.copier.report(partition, &topic.state, copy_time(cx)));
 
-            let problem = copied.copier.problem(cx.reactor.steady_ms());
-            let kind = problem.map(std::mem::discriminant);
+            let steady_ms = cx.reactor.steady_ms();
+            let problem = copied.copier.problem(&topic.state, topic_partition.index, steady_ms);
+            let kind = problem.as_ref().map(std::mem::discriminant);
             if std::mem::replace(&mut copied.logged, kind) != kind && cx.log_limiter.allow() {
                 let mirror = &topic.state.mirror;
                 let partition = format!("{}-{}", topic.name, topic_partition.index);
-                match problem.map(ToString::to_string) {
+                match problem.as_ref().map(ToString::to_string) {
                     Some(why) => {
                         tracing::error!(mirror, partition, why, "a mirror's partition has stopped")
                     }

@@ -104,15 +104,12 @@ impl SourceCluster {
         delta: &MetadataDelta,
     ) {
         self.copied.drop_ended(cx.logs);
-        let mut changed = BTreeSet::new();
+        let mut old_states = BTreeMap::new();
         for (id, topic) in &mut self.copied.topics {
             if delta.changed_configs().contains(&(RESOURCE_TOPIC, topic.name.clone()))
                 && let Some(state) = delta.new.mirror_topic(&topic.name)
             {
-                if state.phase.copies() != topic.state.phase.copies() {
-                    changed.insert(*id);
-                }
-                topic.state = state;
+                old_states.insert(*id, std::mem::replace(&mut topic.state, state));
             }
         }
         let new = mirror.unwrap_or(Mirror { is_paused: true, ..Mirror::default() });
@@ -125,8 +122,14 @@ impl SourceCluster {
         }
         let must_reconnect = !has_same_source || old.is_paused != self.mirror.is_paused;
         for topic_partition in Vec::from_iter(self.copied.partitions.keys().copied()) {
-            if must_reconnect || changed.contains(&topic_partition.topic) {
-                self.copied.unroute(topic_partition, cx.reactor.now());
+            let TopicPartition { topic, index } = topic_partition;
+            let state = &self.copied.topics[&topic].state;
+            let has_changed = old_states.get(&topic).is_some_and(|old| {
+                old.phase.copies() != state.phase.copies()
+                    || old.divergence(index) != state.divergence(index)
+            });
+            if must_reconnect || has_changed {
+                self.copied.interrupt(cx, topic_partition);
             }
         }
         self.tell_fetchers();
@@ -287,8 +290,7 @@ impl SourceCluster {
         self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
         self.copied.retry_at = None;
         let waiting = self.copied.partitions.iter().filter(|(topic_partition, copied)| {
-            copied.route.is_none()
-                && self.copied.topics[&topic_partition.topic].state.phase.copies()
+            copied.route.is_none() && self.copied.is_copying(**topic_partition)
         });
         for topic_partition in Vec::from_iter(waiting.map(|(topic_partition, _)| *topic_partition))
         {
@@ -330,7 +332,7 @@ impl SourceCluster {
         for topic_partition in Vec::from_iter(self.copied.partitions.keys().copied()) {
             let topic = &self.copied.topics[&topic_partition.topic];
             let copied = &self.copied.partitions[&topic_partition];
-            if !topic.state.phase.copies() || self.mirror.is_paused {
+            if !self.copied.is_copying(topic_partition) || self.mirror.is_paused {
                 continue;
             }
             let is_too_early = copied.route.is_none() && copied.retry_at > asked_at;

@@ -88,7 +88,11 @@ pub(super) enum Comparison {
 }
 
 /// Compares the copy's last batch with the first batch of a fetch from that batch's last offset.
-pub(super) fn compare(own: &BatchHeader, of_source: &BatchHeader) -> Comparison {
+pub(super) fn compare(
+    own: &BatchHeader,
+    of_source: &BatchHeader,
+    is_compacted: bool,
+) -> Comparison {
     if of_source.base_offset > own.last_offset() {
         return Comparison::Inconclusive;
     }
@@ -98,11 +102,14 @@ pub(super) fn compare(own: &BatchHeader, of_source: &BatchHeader) -> Comparison 
     };
     let is_rewritten =
         |header: &BatchHeader| missing_records(header) > 0 || header.has_delete_horizon();
+    // Redpanda's compaction also packs a batch anew from which it removes nothing.
+    let times = |header: &BatchHeader| (header.base_timestamp, header.max_timestamp);
+    let is_repacked = is_compacted && times(own) == times(of_source);
     if identity(own) != identity(of_source) {
         Comparison::Different
     } else if own.crc == of_source.crc {
         Comparison::Same
-    } else if is_rewritten(own) || is_rewritten(of_source) {
+    } else if is_rewritten(own) || is_rewritten(of_source) || is_repacked {
         Comparison::Inconclusive
     } else {
         Comparison::Different
@@ -139,8 +146,10 @@ mod tests {
             (BatchHeader { crc, records_count: 1, ..own }, Inconclusive),
             (BatchHeader { base_offset: 13, ..own }, Inconclusive),
         ] {
-            assert_eq!(compare(&own, &of_source), expected, "{of_source:?}");
+            assert_eq!(compare(&own, &of_source, false), expected, "{of_source:?}");
         }
+        assert_eq!(compare(&own, &BatchHeader { crc, ..own }, true), Inconclusive);
+        assert_eq!(compare(&own, &BatchHeader { crc, max_timestamp: 7, ..own }, true), Different);
     }
 
     #[test]

@@ -13,15 +13,20 @@
 //! Invariants:
 //! - A batch is appended only if the source is known to continue this log. After every error and
 //!   every pause, the source has to show that it still has the copy's last batch.
-//! - No answer of the source removes a record. The log restarts at a later offset only if it has
-//!   never begun, or if the operator has allowed that.
-//! - The copy has no gap that the source did not have, and misses no tombstone or marker.
+//! - The copy's start follows that of a source which continues it. No other answer removes a
+//!   record. The log restarts at a later offset only if it has never begun, or if the operator has
+//!   allowed that.
+//! - The copy has no gap that the source did not have, and misses no marker. Where compaction may
+//!   hide a missed tombstone or another history, the report asks the agent for a comparison.
+//! - A copy that has diverged appends nothing until the operator says so.
 
 mod batches;
 mod problem;
 
 use ringlog_ids::WallTime;
-use ringlog_metadata::mirror::{CompleteAt, EPOCH_GAP_MIN, MirrorTopic, PartitionReport};
+use ringlog_metadata::mirror::{
+    CompleteAt, Divergence, EPOCH_GAP_MIN, MirrorTopic, PartitionReport,
+};
 use ringlog_storage::{AppendError, ChunkAllocator};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::PartitionDataView;
@@ -31,8 +36,8 @@ use self::batches::{Comparison, OFFSET_MAX, SourceEntry, compare, missing_record
 pub use self::problem::MirrorProblem;
 use crate::replica::Partition;
 
-/// After this many milliseconds without a fetch, the source has to show the last batch again. A
-/// source that is asked by the topic's name could have replaced the topic meanwhile.
+/// After this many milliseconds without a fetch, a source that is asked by the topic's name has to
+/// show the last batch again. It could have replaced the topic meanwhile.
 pub const TRUST_MS: i64 = 2000;
 /// A transient problem is reported once it has lasted this many milliseconds. That is longer than
 /// Kafka needs to replace a leader that has died.
@@ -98,8 +103,18 @@ pub struct PartitionCopier {
     answered_ms: i64,
     /// Where the log ended before the last answer was appended.
     previous_end: i64,
-    /// The source's log start offset, if that lies inside the copy's first batch.
-    hidden_below: i64,
+    /// The highest log start offset that the source has had while it continued the copy.
+    source_start: i64,
+    /// Whether the source's last answer had the copy's last batch, and no room for another.
+    is_just_verified: bool,
+    /// See [`PartitionReport::unbroken_since_ms`].
+    unbroken_since_ms: i64,
+    /// Whether the copy has gone on after a break with records of its own, and is still behind.
+    has_resumed: bool,
+    /// See [`PartitionReport::needs_comparison`].
+    needs_comparison: bool,
+    /// A divergence that this leader has found, until the metadata has it.
+    unsaved_divergence: Option<Divergence>,
     /// The present problem, and when the problems began on the steady clock.
     problem: Option<(MirrorProblem, i64)>,
 }
@@ -127,16 +142,22 @@ impl PartitionCopier {
             complete_at: None,
             answered_ms: 0,
             previous_end: 0,
-            hidden_below: 0,
+            source_start: 0,
+            is_just_verified: false,
+            unbroken_since_ms: 0,
+            has_resumed: false,
+            needs_comparison: false,
+            unsaved_divergence: None,
             problem: None,
         }
     }
 
-    /// What to ask now.
+    /// What to ask now. `names_topic_id` says whether the fetch has the id of the source's topic.
     pub fn question<M: ChunkAllocator>(
         &mut self,
         partition: &Partition<M>,
         steady_ms: i64,
+        names_topic_id: bool,
     ) -> Question {
         // Two answers may be unreplicated, so that the source sends one while the other is stored.
         if partition.high_watermark() < self.previous_end
@@ -147,7 +168,10 @@ impl PartitionCopier {
             return Question::Wait;
         }
         let is_trusted = self.step == CopyStep::Copying { last_epoch: -1 };
-        if is_trusted && steady_ms - self.answered_ms > TRUST_MS {
+        // Under a limit for the rate, the pause after each large batch exceeds the time of trust.
+        // The copy would then fetch its last batch for ever.
+        let may_be_replaced = !names_topic_id && !self.is_just_verified;
+        if is_trusted && may_be_replaced && steady_ms - self.answered_ms > TRUST_MS {
             self.doubt(partition);
         }
         self.pending(partition)
@@ -175,6 +199,31 @@ impl PartitionCopier {
         };
     }
 
+    /// Notes a break, after which the source may have another history.
+    pub fn detach<M: ChunkAllocator>(&mut self, partition: &Partition<M>) {
+        self.doubt(partition);
+        self.is_attached = false;
+        self.goal = None;
+    }
+
+    /// Why the partition `index` of this topic asks its source nothing, if it has diverged.
+    pub fn divergence(&self, topic: &MirrorTopic, index: i32) -> Option<Divergence> {
+        topic.divergence(index).or(self.unsaved_divergence).filter(|_| topic.phase.copies())
+    }
+
+    /// Takes the topic's new state. Once that has the divergence, only the operator ends it.
+    pub fn reconfigure<M: ChunkAllocator>(
+        &mut self,
+        partition: &Partition<M>,
+        topic: &MirrorTopic,
+    ) {
+        if topic.divergence(partition.index).is_some() {
+            self.detach(partition);
+            self.unsaved_divergence = None;
+            self.problem = None;
+        }
+    }
+
     /// Takes the answer to [`Question::OwnBatch`]. It is `None` if the log no longer has the batch.
     pub fn own_batch<M: ChunkAllocator>(
         &mut self,
@@ -195,9 +244,8 @@ impl PartitionCopier {
         steady_ms: i64,
         problem: MirrorProblem,
     ) {
-        self.doubt(partition);
-        self.is_attached = false;
-        self.goal = None;
+        self.detach(partition);
+        self.unsaved_divergence = self.unsaved_divergence.or(problem.divergence());
         self.problem = match self.problem.take() {
             // A lost connection must not hide that the source has lost records.
             Some(lasting) if !lasting.0.is_transient() && problem.is_transient() => Some(lasting),
@@ -248,7 +296,8 @@ impl PartitionCopier {
             Question::Records { offset: wanted, .. } if wanted == offset
         );
         // A response may have been on its way when the promotion began.
-        if !is_awaited || !target.topic.phase.copies() {
+        let has_diverged = self.divergence(target.topic, target.partition.index).is_some();
+        if !is_awaited || has_diverged || !target.topic.phase.copies() {
             return Ok(());
         }
         match answer.error_code {
@@ -266,6 +315,7 @@ impl PartitionCopier {
         self.source_end = Some(answer.high_watermark.clamp(0, OFFSET_MAX));
 
         let mut records = answer.records;
+        let was_verifying = self.step == CopyStep::Verifying;
         let continues = match self.step {
             CopyStep::Verifying => self.verify(target.partition, &mut records)?,
             CopyStep::Seeking { offset } => self.seek(target, offset, &mut records)?,
@@ -275,8 +325,24 @@ impl PartitionCopier {
             return Ok(());
         }
         self.previous_end = target.partition.log.end_offset();
+        if !self.is_attached {
+            self.has_resumed = target.partition.log.log_start_offset() < self.previous_end;
+            self.note_break(target.now);
+            // Without the last batch, only the epochs speak for the source. A restore repeats them.
+            self.needs_comparison |= self.has_resumed && !was_verifying;
+        }
         self.append(target, memory, records)?;
+        let end = target.partition.log.end_offset();
+        if end > self.previous_end {
+            // Kafka reads its high watermark before the records, which may so lie beyond it.
+            self.source_end = self.source_end.max(Some(end));
+        }
         self.check_source_end(target.partition)?;
+        self.is_just_verified = was_verifying && end == self.previous_end;
+        // A start after the offset that was just served cannot be true.
+        if answer.log_start_offset <= offset {
+            self.source_start = self.source_start.max(answer.log_start_offset);
+        }
         self.is_attached = true;
         self.problem = None;
         target
@@ -284,6 +350,11 @@ impl PartitionCopier {
             .set_behind_source(self.source_end > Some(target.partition.log.end_offset()));
         self.confirmed(target.partition, target.now.steady_ms, asked_at);
         Ok(())
+    }
+
+    /// Makes all earlier comparisons of the records void.
+    fn note_break(&mut self, now: CopyTime) {
+        self.unbroken_since_ms = now.wall.millis().max(self.unbroken_since_ms + 1);
     }
 
     /// Fails if the source ends before the copy does.
@@ -308,7 +379,9 @@ impl PartitionCopier {
     ) -> Result<bool, MirrorProblem> {
         let own = self.last_batch.expect("this step has a batch to compare");
         let comparison = match next_entry(records)? {
-            Some(SourceEntry::Batch(batch)) => compare(&own, batch.header()),
+            Some(SourceEntry::Batch(batch)) => {
+                compare(&own, batch.header(), partition.log.config().cleanup.compact)
+            }
             Some(SourceEntry::OldMessage(_)) => Comparison::Different,
             // The response had no room for this partition, or the source lacks the batch.
             None => return self.check_source_end(partition).map(|()| false),
@@ -339,9 +412,6 @@ impl PartitionCopier {
         };
         if first <= end {
             // DeleteRecords has moved the source's start into the very batch that comes next.
-            if end == partition.log.log_start_offset() {
-                self.hidden_below = offset;
-            }
             return Ok(true);
         }
         let has_begun = partition.index < topic.begun || partition.log.epochs().latest().is_some();
@@ -407,7 +477,7 @@ impl PartitionCopier {
 
     /// Checks that a batch may follow the copy's last one.
     fn admit<M: ChunkAllocator>(
-        &self,
+        &mut self,
         target: &CopyTarget<'_, M>,
         header: &BatchHeader,
     ) -> Result<(), MirrorProblem> {
@@ -428,8 +498,15 @@ impl PartitionCopier {
         if is_compacted && has_records {
             let CompleteAt { time_ms, delete_retention_ms } = self.last_complete(target.topic);
             let kept_ms = delete_retention_ms.min(log.config().compaction.delete_retention_ms);
-            if target.now.wall.millis() - time_ms > kept_ms {
-                return Err(MirrorProblem::MissedTombstones);
+            let is_late = target.now.wall.millis() - time_ms > kept_ms;
+            // A later COMMIT of the same producer would show aborted records to the consumers.
+            if is_late && log.producers().open_transactions().next().is_some() {
+                return Err(MirrorProblem::MissedMarkers);
+            }
+            // During a break, the source may have had a shorter `delete.retention.ms`.
+            if is_late || self.has_resumed {
+                self.needs_comparison = true;
+                self.note_break(target.now);
             }
         }
         Ok(())
@@ -450,12 +527,14 @@ impl PartitionCopier {
     ) {
         let Some(source_end) = self.source_end.filter(|_| self.is_attached) else { return };
         self.answered_ms = self.answered_ms.max(answered_ms);
+        self.is_just_verified &= source_end > partition.log.end_offset();
         // Only committed records count, because another leader may lack the others.
         let committed = partition.high_watermark();
         let newest = (source_end, asked_at);
         let older = self.goal.take_if(|(offset, _)| *offset <= committed);
         let reached = if source_end <= committed { Some(newest) } else { older };
         if let Some((_, time)) = reached {
+            self.has_resumed &= source_end > committed;
             let delete_retention_ms = partition.log.config().compaction.delete_retention_ms;
             self.complete_at = Some(CompleteAt { time_ms: time.millis(), delete_retention_ms });
         }
@@ -463,8 +542,12 @@ impl PartitionCopier {
     }
 
     /// Whether [`PartitionCopier::maintain`] may have something to do.
-    pub fn needs_maintenance(&self, topic: &MirrorTopic) -> bool {
-        self.hidden_below > 0 || !topic.phase.copies()
+    pub fn needs_maintenance<M: ChunkAllocator>(
+        &self,
+        partition: &Partition<M>,
+        topic: &MirrorTopic,
+    ) -> bool {
+        self.source_start > partition.log.log_start_offset() || !topic.phase.copies()
     }
 
     /// Does the work that needs no answer of the source. Call it about once a second. Returns the
@@ -475,8 +558,8 @@ impl PartitionCopier {
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
     ) -> Vec<(i64, i64)> {
         let partition = &mut *target.partition;
-        if self.hidden_below <= partition.high_watermark() {
-            partition.log.advance_log_start(std::mem::take(&mut self.hidden_below));
+        if partition.requested_truncation().is_none() {
+            partition.log.advance_log_start(self.source_start.min(partition.high_watermark()));
         }
         let mut aborted = Vec::new();
         if !target.topic.phase.copies() && partition.requested_truncation().is_none() {
@@ -489,10 +572,19 @@ impl PartitionCopier {
         aborted
     }
 
-    /// The problem that the operator should know of at this time of the steady clock.
-    pub fn problem(&self, steady_ms: i64) -> Option<&MirrorProblem> {
+    /// The problem of the partition `index` that the operator should know of, at this time of the
+    /// steady clock.
+    pub fn problem(
+        &self,
+        topic: &MirrorTopic,
+        index: i32,
+        steady_ms: i64,
+    ) -> Option<MirrorProblem> {
+        if let Some(divergence) = self.divergence(topic, index) {
+            return Some(MirrorProblem::of_divergence(divergence));
+        }
         let (problem, since_ms) = self.problem.as_ref()?;
-        (!problem.is_transient() || steady_ms - since_ms >= PATIENCE_MS).then_some(problem)
+        (!problem.is_transient() || steady_ms - since_ms >= PATIENCE_MS).then(|| problem.clone())
     }
 
     /// Describes the copy.
@@ -520,12 +612,15 @@ impl PartitionCopier {
                 && is_settled
                 && matches!(self.step, CopyStep::Copying { .. } | CopyStep::Verifying)
                 && partition.is_confirmed_by_all(log.log_start_offset()),
+            unbroken_since_ms: self.unbroken_since_ms,
+            needs_comparison: self.needs_comparison,
+            unsaved_divergence: self.unsaved_divergence,
             open_transactions,
             is_sealed: !topic.phase.copies()
                 && is_settled
                 && open_transactions == 0
                 && partition.is_confirmed_by_all(log.end_offset()),
-            problem: self.problem(now.steady_ms).map(ToString::to_string),
+            problem: self.problem(topic, partition.index, now.steady_ms).map(|it| it.to_string()),
         }
     }
 }

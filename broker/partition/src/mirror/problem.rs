@@ -1,5 +1,6 @@
 //! Why a mirror's partition copies nothing. `/health` and `ringlog mirror status` show these texts.
 
+use ringlog_metadata::mirror::Divergence;
 use ringlog_wire::ErrorCode;
 
 /// What to do about a copy that its source does not continue.
@@ -9,7 +10,7 @@ const KEEP_OR_COPY_AGAIN: &str = "Nothing was deleted here. Keep this copy with 
 const SKIP: &str = "`ringlog mirror skip-lost` drops the partition's older records here, and goes \
                     on after the gap";
 
-/// Why a partition copies nothing. The leader tries again by itself in every case.
+/// Why a partition copies nothing. Unless it has diverged, the leader tries again by itself.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorProblem {
     /// The source, or the partition's leader there, does not answer.
@@ -53,13 +54,16 @@ pub enum MirrorProblem {
     /// The next records are older than Kafka 0.11.
     #[error("The source's next records have the message format 0 or 1. {SKIP}")]
     OldFormat,
-    /// The source has compacted records that the copy lacks, and has had time to drop tombstones.
+    /// The source has compacted records that the copy lacks, and has had time to drop markers.
     #[error(
         "The copy was behind for longer than delete.retention.ms, so the source may have dropped \
-         tombstones and transaction markers that the copy lacks. Delete the topic here to copy it \
+         the marker of a transaction that is open in the copy. Delete the topic here to copy it \
          again"
     )]
-    MissedTombstones,
+    MissedMarkers,
+    /// A comparison has found other records in the source.
+    #[error("The source has other records than the copy. {KEEP_OR_COPY_AGAIN}")]
+    OtherRecords,
     /// A batch is damaged, or breaks a limit that protects this broker.
     #[error("The source has sent a batch that is not copied, because {0}")]
     BadBatch(&'static str),
@@ -71,6 +75,27 @@ impl MirrorProblem {
         use MirrorProblem::{Behind, Deleted, NotStored, Refused, Unreachable};
         // A broker that is just starting does not know its topics yet.
         matches!(self, Unreachable(_) | Refused(_) | NotStored(_) | Behind | Deleted)
+    }
+
+    /// How the source's history differs from the copy's, if this problem shows that it does.
+    pub fn divergence(&self) -> Option<Divergence> {
+        match self {
+            MirrorProblem::Truncated => Some(Divergence::Truncated),
+            MirrorProblem::Recreated => Some(Divergence::Recreated),
+            MirrorProblem::MissedMarkers => Some(Divergence::Markers),
+            MirrorProblem::OtherRecords => Some(Divergence::Records),
+            _ => None,
+        }
+    }
+
+    /// The problem of a partition that has diverged.
+    pub fn of_divergence(divergence: Divergence) -> MirrorProblem {
+        match divergence {
+            Divergence::Truncated => MirrorProblem::Truncated,
+            Divergence::Recreated => MirrorProblem::Recreated,
+            Divergence::Markers => MirrorProblem::MissedMarkers,
+            Divergence::Records => MirrorProblem::OtherRecords,
+        }
     }
 
     /// The problem that an error code of Fetch, ListOffsets or Metadata stands for.

@@ -24,6 +24,9 @@ use crate::cluster::harness::{Cluster, Kind, Options, Quorum, Topology, require,
 use crate::cluster::sandbox;
 use crate::promises::Promises;
 
+/// Only the source has an authorizer.
+const PROMOTE: &str = "mirror promote old --yes --leave-out acls";
+
 /// The options of `cargo acceptance mirror`.
 #[derive(clap::Args)]
 pub struct Arguments {

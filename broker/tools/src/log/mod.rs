@@ -11,6 +11,7 @@ mod indexes;
 mod journals;
 mod output;
 mod records;
+mod replay;
 mod schemas;
 mod segment;
 mod verify;
@@ -22,8 +23,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
+pub(crate) use self::files::open as open_file;
 use self::output::ReportWriter;
 use self::records::RecordDecoder;
+pub(crate) use self::replay::replay_metadata;
 pub use self::schemas::{apply_schema_record, schema_limitations};
 
 /// The arguments of `ringlog log`.

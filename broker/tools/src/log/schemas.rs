@@ -6,11 +6,10 @@ use std::path::Path;
 
 use ringlog_registry::{AUTHOR_HEADER, FULL, ParserResults, RecordSkipReason, Registry};
 use ringlog_schemas::SchemaWorkers;
-use ringlog_wire::batch::{Codecs, Record};
+use ringlog_wire::batch::Record;
 
 use super::files::{self, LogFileKind};
-use super::records::decompress;
-use super::segment::{BatchReader, SegmentItem};
+use super::replay::each_record;
 
 /// Applies the record at `offset` of `_schemas`.
 ///
@@ -34,24 +33,12 @@ pub fn apply_schema_record(
 /// A file cannot be read, a batch is corrupt, or no parser can start.
 pub fn schema_limitations(dir: &Path, bytes_max: usize) -> io::Result<Vec<String>> {
     let mut registry = Registry::new(bytes_max);
-    let mut codecs = Codecs::default();
     for file in files::files_in(dir)?.iter().filter(|it| it.kind == LogFileKind::Segment) {
-        let mut reader = BatchReader::open(&file.path)?;
-        loop {
-            let batch = match reader.read()?.1 {
-                SegmentItem::Batch(batch) if batch.header().is_control() => continue,
-                SegmentItem::Batch(batch) => batch,
-                SegmentItem::Broken { error, is_torn: false } => return Err(files::invalid(error)),
-                SegmentItem::End | SegmentItem::Zeros(_) | SegmentItem::Broken { .. } => break,
-            };
-            batch.verify_crc().map_err(files::invalid)?;
-            for record in decompress(&batch, &mut codecs).map_err(files::invalid)?.records() {
-                let record = record.map_err(files::invalid)?;
-                let offset = batch.header().base_offset + i64::from(record.offset_delta);
-                // The registry keeps an account of what it skips.
-                _ = apply_schema_record(&mut registry, offset, &record);
-            }
-        }
+        each_record(&file.path, |offset, record| {
+            // The registry keeps an account of what it skips.
+            _ = apply_schema_record(&mut registry, offset, record);
+            Ok(())
+        })?;
     }
     let mut workers = SchemaWorkers::default();
     let mut findings = ParserResults::default();

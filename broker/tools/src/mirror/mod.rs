@@ -1,11 +1,14 @@
 //! The commands of `ringlog mirror`. The cluster does the work, so it goes on if a command is
 //! interrupted. `broker/docs/starting/mirroring.md` is the guide.
 
-mod acls;
+mod access;
+mod check;
+mod credentials;
 mod show;
 mod switch;
 
-use std::time::Duration;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use ringlog_client::{Admin, Error, Result, now};
@@ -13,11 +16,15 @@ use ringlog_metadata::mirror::{MirrorChange, MirrorOptions, TopicPhase};
 use ringlog_mirror::status::MirrorStatus;
 use ringlog_mirror::{cluster, source};
 
+use self::access::CopyArgs;
+use self::check::{CheckArgs, LeftOut};
 use crate::connect::ConnectArgs;
 use crate::output::{confirm, printable, say};
 
 /// How often a command that waits asks for the status.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// For how long a command that waits goes on while the cluster does not answer.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 /// The arguments of `ringlog mirror`.
 #[derive(Args, Clone, Debug)]
@@ -63,8 +70,15 @@ enum MirrorCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Wait until nothing is missing, and then make the topics writable
-    Promote(ChosenTopics),
+    /// Compare both clusters, and list every difference. The exit code is 1 if there is one
+    Check(CheckArgs),
+    /// Wait until nothing differs, and then make the topics writable
+    Promote {
+        #[command(flatten)]
+        chosen: ChosenTopics,
+        #[command(flatten)]
+        left_out: LeftOut,
+    },
     /// Make the topics writable without the source. What was not copied yet is lost
     Failover(ChosenTopics),
     /// Send no more requests to the source
@@ -80,17 +94,21 @@ enum MirrorCommand {
     /// Let stopped partitions go on after records that the source no longer has. Their older
     /// records here are deleted
     SkipLost(ChosenTopics),
-    /// Copy the source's ACLs for the mirror's topics, for groups and for transactional ids
-    CopyAcls {
-        /// The mirror's name
-        name: String,
-        /// The file with the login for the source on this machine [default: the mirror's]
-        #[arg(long, value_name = "FILE")]
-        source_config: Option<String>,
-        /// Do not ask
-        #[arg(long)]
-        yes: bool,
+    /// Let the partitions that have parted from their source test it again, after you have repaired
+    /// the source
+    Retry(ChosenTopics),
+    /// Copy the source's ACLs, quotas and SCRAM users
+    CopyAccess {
+        #[command(flatten)]
+        args: CopyArgs,
+        /// Where the users' keys are: a copy of the source's directory __cluster_metadata-0, or a
+        /// file with the output of `kafka-configs --zookeeper HOST:PORT --describe --entity-type
+        /// users`
+        #[arg(long, value_name = "PATH")]
+        users_from: Option<PathBuf>,
     },
+    /// Copy only the source's ACLs: every denial, and the rights that concern the mirror
+    CopyAcls(CopyArgs),
     /// Delete a mirror. Its promoted topics stay
     Delete {
         /// The mirror's name
@@ -177,14 +195,19 @@ pub fn run(args: &MirrorArgs) -> Result<()> {
         }
         MirrorCommand::List { json } => show::list(admin, *json),
         MirrorCommand::Status { name, wait, json } => show::status(admin, name, *wait, *json),
-        MirrorCommand::Promote(chosen) => switch::promote(admin, chosen),
+        MirrorCommand::Check(args) => check::run(admin, args),
+        MirrorCommand::Promote { chosen, left_out } => {
+            switch::promote(admin, chosen, &left_out.names)
+        }
         MirrorCommand::Failover(chosen) => switch::fail_over(admin, chosen),
         MirrorCommand::Pause { name } => change(admin, name, &MirrorChange::Pause, "paused"),
         MirrorCommand::Resume { name } => change(admin, name, &MirrorChange::Resume, "resumed"),
         MirrorCommand::SkipLost(chosen) => switch::skip_lost(admin, chosen),
-        MirrorCommand::CopyAcls { name, source_config, yes } => {
-            acls::copy(admin, name, source_config.as_deref(), *yes)
+        MirrorCommand::Retry(chosen) => switch::retry(admin, chosen),
+        MirrorCommand::CopyAccess { args, users_from } => {
+            access::copy_all(admin, args, users_from.as_deref())
         }
+        MirrorCommand::CopyAcls(args) => access::copy_acls(admin, args),
         MirrorCommand::Delete { name, delete_topics, yes } => {
             delete(admin, name, *delete_topics, *yes)
         }
@@ -232,6 +255,31 @@ fn delete(admin: &mut Admin, name: &str, with_topics: bool, is_yes: bool) -> Res
         confirm("Delete them?", is_yes)?;
     }
     change(admin, name, &MirrorChange::Delete { with_topics }, "deleted")
+}
+
+/// Asks for a mirror's status again and again, and outlasts the restart of a broker.
+struct StatusPoller<'a> {
+    name: &'a str,
+    answered_at: Instant,
+}
+
+impl<'a> StatusPoller<'a> {
+    fn new(name: &'a str) -> StatusPoller<'a> {
+        StatusPoller { name, answered_at: now() }
+    }
+
+    fn next(&mut self, admin: &mut Admin) -> Result<MirrorStatus> {
+        loop {
+            std::thread::sleep(POLL_INTERVAL);
+            match cluster::status(admin, self.name) {
+                Err(error) if error.is_transient() && now() - self.answered_at < OUTAGE_MAX => {}
+                result => {
+                    self.answered_at = now();
+                    return result;
+                }
+            }
+        }
+    }
 }
 
 /// The names of a mirror's topics that take no writes yet.

@@ -88,17 +88,18 @@ fn a_topic_only_moves_forward_once_it_is_sealing() {
     use TopicPhase::{Copying, Draining, Promoted, Sealing};
     let seal = || Seal(vec![(id(900).to_string(), 0)]);
     let finish = || Finish(id(900).to_string());
+    let promote = || Promote { topics: Vec::new(), left_out: Vec::new() };
     let mut cluster = Cluster::mirroring();
     for (change, is_accepted, phase) in [
         (seal(), false, Copying),
-        (Promote(vec![]), true, Draining),
+        (promote(), true, Draining),
         (finish(), false, Draining),
         (Resume, true, Copying),
         (seal(), false, Copying),
-        (Promote(vec![]), true, Draining),
+        (promote(), true, Draining),
         (seal(), true, Sealing),
         (Resume, true, Sealing),
-        (Promote(vec![]), true, Sealing),
+        (promote(), true, Sealing),
         (follow("first", &[7, 7], "1"), false, Sealing),
         (finish(), true, Promoted),
         (finish(), false, Promoted),

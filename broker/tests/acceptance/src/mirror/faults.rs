@@ -9,7 +9,7 @@ use ringlog_testkit::load::Running;
 use ringlog_testkit::{Failure, eventually, http};
 
 use super::source::{Source, SourcePlan};
-use super::{Tools, Trial, compare};
+use super::{PROMOTE, Tools, Trial, compare};
 use crate::cluster::harness::{Kind, require, words};
 use crate::cluster::replicas;
 use crate::promises::Promises;
@@ -110,7 +110,7 @@ impl Trial<'_> {
         self.at_target("mirror resume old")?;
 
         let target = &self.cluster.bootstrap();
-        for text in ["has lost records", "created again", "before they were copied", "tombstones"] {
+        for text in ["has lost records", "created again", "before they were copied"] {
             self.tools.await_problem(target, text)?;
         }
         let mut health = String::new();
@@ -125,14 +125,15 @@ impl Trial<'_> {
 
         // The two remedies that the messages name.
         self.at_target("mirror skip-lost old --topics expired --yes")?;
-        self.at_source("topic alter compacted --config delete.retention.ms=86400000")?;
-        for topic in ["truncated", "recreated", "compacted"] {
+        for topic in ["truncated", "recreated"] {
             self.at_target(&format!("topic delete {topic}"))?;
         }
         self.await_copy(&format!("{topics},compacted"))?;
         let [original, copy] = [self.original(topics)?, self.copy_of(topics)?];
         compare(self.promises, "after the remedies", &original, &copy);
-        Ok(())
+        // The source has compacted records that the copy never had, but no key has changed by that.
+        eventually(|| self.at_target("mirror check old --topics compacted --leave-out acls"))
+            .map(drop)
     }
 
     /// Cuts a topic's only replica in half, as a power cut could.
@@ -170,7 +171,7 @@ impl Trial<'_> {
         for (round, delay_ms) in PROMOTION_KILLS_MS.into_iter().enumerate() {
             let topic = format!("planned-{round}");
             self.add_topic(&topic, "--partitions 3")?;
-            self.interrupt(&format!("mirror promote old --topics {topic} --yes"), round, delay_ms)?;
+            self.interrupt(&format!("{PROMOTE} --topics {topic}"), round, delay_ms)?;
             let [original, copy] = [self.original(&topic)?, self.write_after(&topic)?];
             compare(self.promises, &format!("killed {delay_ms} ms into promote"), &original, &copy);
         }

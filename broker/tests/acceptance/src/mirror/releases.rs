@@ -8,7 +8,7 @@ use ringlog_testkit::process::{self, Subprocess};
 use ringlog_testkit::{Failure, eventually, http, kafka};
 
 use super::source::{PASSWORD, Source, SourcePlan};
-use super::{Tools, Trial, await_more, compare, numbers};
+use super::{PROMOTE, Tools, Trial, await_more, compare, numbers};
 use crate::cluster::harness::{Kind, require, words};
 use crate::cluster::replicas;
 use crate::connection::Connection;
@@ -145,7 +145,7 @@ impl Trial<'_> {
         producer.terminate()?;
         written.extend(numbers(&producer)?);
 
-        self.at_target("mirror promote old --yes")?;
+        self.at_target(&format!("{PROMOTE} --leave-out old-records:ancient"))?;
         let mut producer = self.start_client("produce", &target, "sales 1000000")?;
         let mut consumer = self.start_client("consume", &target, "sales billing")?;
         await_more(&mut producer, 50)?;

@@ -103,6 +103,8 @@ impl<'a> Source<'a> {
         tools.ringlog(at, &format!("{allow} --topic * --operation Read"))?;
         tools.ringlog(at, &format!("{allow} --topic * --operation DescribeConfigs"))?;
         tools.ringlog(at, &format!("{allow} --group * --operation Describe"))?;
+        tools.ringlog(at, &format!("{allow} --cluster --operation Describe"))?;
+        tools.ringlog(at, &format!("{allow} --cluster --operation DescribeConfigs"))?;
         Ok(source)
     }
 

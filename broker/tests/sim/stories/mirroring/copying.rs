@@ -176,13 +176,69 @@ fn records_that_expire_before_an_empty_copy_gets_them_stop_it_too() {
 }
 
 #[test]
-fn a_pause_beyond_the_retention_of_tombstones_stops_a_compacted_copy() {
+fn a_pause_beyond_the_retention_of_markers_stops_a_copy_with_an_open_transaction() {
     tell(Modern, async |mirrored| {
+        mirrored.source.log(0).write_in_transaction(7);
         let copy = mirrored.copy_and_pause(&[("delete.retention.ms", "20000")]).await;
         mirrored.source.log(0).write(5);
         sim::sleep(seconds(21)).await;
         mirrored.source.log(0).compact(100);
-        mirrored.assert_stops("may have dropped tombstones", &copy).await;
+        mirrored.assert_stops("may have dropped the marker", &copy).await;
+    });
+}
+
+#[test]
+fn a_gap_after_a_pause_asks_for_a_comparison() {
+    tell(Modern, async |mirrored| {
+        mirrored.copy_and_pause(&[]).await;
+        mirrored.source.log(0).write(5);
+        mirrored.source.log(0).compact(100);
+        mirrored.change(MirrorChange::Resume).await;
+        mirrored.await_copy().await;
+        let asks = |status: &super::MirrorStatus| {
+            status.topics[TOPIC].all_report(|it| it.needs_comparison)
+        };
+        mirrored.await_status("the request", asks).await;
+    });
+}
+
+#[test]
+fn a_quiet_compacted_topic_is_copied_whatever_its_retention_of_tombstones() {
+    tell(Modern, async |mirrored| {
+        mirrored.source.log(0).write(50);
+        mirrored.source.log(0).compact(50);
+        mirrored.create(&[("delete.retention.ms", "1")]).await;
+        mirrored.await_copy().await;
+        mirrored.assert_equal().await;
+    });
+}
+
+#[test]
+fn a_diverged_copy_stays_stopped_when_the_source_has_lost_the_evidence() {
+    tell(Modern, async |mirrored| {
+        let copy = mirrored.copy_and_pause(&[]).await;
+        mirrored.source.log(0).restore(2);
+        mirrored.source.log(0).write(5);
+        mirrored.assert_stops("has lost records that the copy has", &copy).await;
+        mirrored.change(MirrorChange::Pause).await;
+        mirrored.source.log(0).compact(100);
+        mirrored.crash(&[1, 2, 3], sim::Crash::Kill, seconds(1)).await;
+        mirrored.assert_stops("has lost records that the copy has", &copy).await;
+    });
+}
+
+#[test]
+fn the_start_of_a_copy_follows_that_of_its_source() {
+    tell(Modern, async |mirrored| {
+        mirrored.create(&[]).await;
+        mirrored.await_copy().await;
+        for start in [4, 9, 30] {
+            mirrored.source.log(0).delete_before(start);
+            let begins = |status: &super::MirrorStatus| {
+                status.topics[TOPIC].all_report(|it| it.start == start)
+            };
+            mirrored.await_status("the same start", begins).await;
+        }
     });
 }
 

@@ -98,6 +98,12 @@ impl SourceLog {
 
     /// Elects a leader that lacks the last `batches`.
     pub fn elect_uncleanly(&mut self, batches: usize) {
+        self.restore(batches);
+        self.elect();
+    }
+
+    /// Goes back to a backup that lacks the last `batches`, and keeps the leader epoch.
+    pub fn restore(&mut self, batches: usize) {
         for _ in 0..batches {
             let Some(entry) = self.present.last_entry().filter(|entry| *entry.key() >= self.start)
             else {
@@ -107,7 +113,6 @@ impl SourceLog {
             self.last = self.written[entry.remove()].parent;
         }
         self.epoch_starts.retain(|_, start| *start < self.end);
-        self.elect();
     }
 
     /// Deletes the records before `offset`, which may lie inside a batch.

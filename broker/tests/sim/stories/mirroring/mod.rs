@@ -8,7 +8,8 @@
 //! | `random` | seeds that mix all of that |
 //!
 //! A simulated broker runs no agent, because an agent is a blocking client. [`Mirrored`] plays the
-//! agent with its production rules. Groups' offsets are tested with real processes.
+//! agent with its production rules. Groups' offsets and the comparison of records are tested with
+//! real processes.
 
 mod copying;
 mod log;
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use ringlog_client::requests;
 use ringlog_metadata::mirror::{self, BrokerReport, MirrorChange, MirrorOptions, TopicPhase};
+use ringlog_mirror::compare::{self, SourceBounds};
 use ringlog_mirror::drain::{DrainVerdict, DrainWatch, SourcePosition};
 use ringlog_mirror::plan;
 use ringlog_mirror::status::MirrorStatus;
@@ -102,6 +104,10 @@ impl Mirrored {
         }
     }
 
+    async fn promote(&self) {
+        self.change(MirrorChange::Promote { topics: Vec::new(), left_out: Vec::new() }).await;
+    }
+
     /// What the running brokers report.
     async fn status(&self) -> Option<MirrorStatus> {
         let mut status: Option<MirrorStatus> = None;
@@ -141,9 +147,14 @@ impl Mirrored {
     }
 
     fn seal(&self, drain: &mut DrainWatch, status: &MirrorStatus) -> Option<MirrorChange> {
-        let ends = self.source.partitions().map(|index| self.source.log(index).end).collect();
+        let logs = || self.source.partitions().map(|index| self.source.log(index));
+        let ends = Vec::from_iter(logs().map(|log| log.end));
+        let bounds =
+            SourceBounds { starts: logs().map(|log| log.start).collect(), ends: ends.clone() };
+        let differences = compare::copy(TOPIC, status.topics.get(TOPIC)?, Some(&Ok(bounds)));
+        let waits_for = differences.into_iter().map(|difference| difference.text).collect();
         let position = SourcePosition { ends: [(TOPIC.into(), ends)].into(), offsets_digest: 0 };
-        match drain.judge(sim::elapsed().as_millis() as i64, status, position, Vec::new()) {
+        match drain.judge(sim::elapsed().as_millis() as i64, status, position, waits_for) {
             DrainVerdict::Complete(seal) => Some(seal),
             DrainVerdict::Waiting(_) => None,
         }

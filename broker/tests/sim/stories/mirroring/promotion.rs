@@ -66,7 +66,7 @@ impl Mirrored {
 fn a_promotion_waits_for_producers_and_for_open_transactions() {
     tell(Modern, async |mirrored| {
         mirrored.create(&[]).await;
-        mirrored.change(MirrorChange::Promote(Vec::new())).await;
+        mirrored.promote().await;
         for _ in 0..5 {
             mirrored.source.log(0).write(1);
             sim::sleep(seconds(4)).await;
@@ -95,7 +95,7 @@ fn a_promotion_does_not_take_a_stopped_copy_of_the_same_length_for_complete() {
         mirrored.await_copy().await;
         mirrored.source.log(0).elect_uncleanly(2);
         mirrored.source.log(0).write(2);
-        mirrored.change(MirrorChange::Promote(Vec::new())).await;
+        mirrored.promote().await;
         sim::sleep(seconds(20)).await;
         assert_eq!(mirrored.phase(), Some(TopicPhase::Draining));
     });
@@ -144,7 +144,7 @@ fn a_planned_promotion_survives_a_crash_at_each_step() {
             tell(Modern, async move |mirrored| {
                 mirrored.create(&[]).await;
                 mirrored.source.log(0).write(30);
-                mirrored.change(MirrorChange::Promote(Vec::new())).await;
+                mirrored.promote().await;
                 crash_at(&mirrored, step, victim).await;
                 mirrored.await_promotion().await;
                 let copy = mirrored.check_promoted(0).await;
@@ -217,7 +217,7 @@ fn a_producer_of_this_cluster_is_not_taken_for_the_one_with_its_id_in_the_source
         let original = of_producer_7(sim::wall_ms(), "theirs");
         source.log(0).append(original.clone());
         mirrored.create(&[]).await;
-        mirrored.change(MirrorChange::Promote(Vec::new())).await;
+        mirrored.promote().await;
         mirrored.await_promotion().await;
         sim::sleep(seconds(1)).await;
 

@@ -2,7 +2,8 @@
 //! while our brokers crash. Each ends with a promotion or a failover, also under crashes.
 //!
 //! - The copy is one path through all that the source ever had, as [`super::log`] explains.
-//! - It keeps every batch that a consumer has seen, and takes no write before its promotion.
+//! - It keeps every batch that a consumer has seen until the source deletes that, and takes no
+//!   write before its promotion.
 //! - It catches up, or it says why it cannot. Only a source that has lost records may stop it.
 //! - A planned promotion loses nothing.
 
@@ -54,7 +55,7 @@ async fn exercise(story: Story) {
 
     let is_planned = random.percent(60) && has_caught_up(&mirrored, loses_records).await;
     if is_planned {
-        mirrored.change(MirrorChange::Promote(Vec::new())).await;
+        mirrored.promote().await;
     } else {
         mirrored.source.is_down.set(random.percent(50));
         sim::spawn(keep_writing(mirrored.source.clone()));

@@ -63,8 +63,8 @@ pub struct Source {
     pub requests: Cell<usize>,
 }
 
-/// A fetch session: what was asked of each partition, and the high watermark that it was told.
-type Session = BTreeMap<i32, (FetchPartition, Option<i64>)>;
+/// A fetch session: what was asked of each partition, and the bounds that it was told.
+type Session = BTreeMap<i32, (FetchPartition, Option<(i64, i64)>)>;
 
 pub fn address(broker: i32) -> SocketAddr {
     ([10, 0, 9, 1 + broker as u8], 9092).into()
@@ -300,7 +300,8 @@ impl Source {
         };
         partitions.retain(|answer| {
             let (_, told) = session.get_mut(&answer.partition_index).expect("it was asked for");
-            told.replace(answer.high_watermark) != Some(answer.high_watermark) || has_news(answer)
+            let bounds = (answer.log_start_offset, answer.high_watermark);
+            told.replace(bounds) != Some(bounds) || has_news(answer)
         });
         // A session that has named the topic by its id stays with the topic of that id.
         let topic_id = if self.release == Release::Modern { Uuid([1; 16]) } else { Uuid::ZERO };
