@@ -113,6 +113,8 @@ fn a_source_that_is_down_is_a_refusal() {
     let (code, out, err) = new.run("mirror promote old --yes", b"");
     assert!(code == REFUSED && out.contains("cannot be compared: the source"), "{out}{err}");
     assert_eq!(new.out("consume orders"), "a\nb\nc\n");
+    new.out("mirror failover old --yes");
+    new.fails("mirror promote old --yes", REFUSED, "after a failover");
 }
 
 #[test]
@@ -155,14 +157,41 @@ fn schemas_keep_their_ids_and_a_share_group_keeps_its_start() {
     let found = lasting(&new);
     assert!(found.len() == 1 && found["schema:orders-value"].contains("missing"), "{found:?}");
 
-    new.out(&format!("schema import --from http://{}", source.http()));
+    old.out("settings set --group queue share.isolation.level=read_committed");
+    assert!(lasting(&new).contains_key("group-settings:queue"));
+    assert!(new.out("mirror copy-access old --yes").ends_with("added 1 setting\n"));
+    new.fails("mirror copy-schemas old", 9, "Nothing was changed");
+    assert!(new.out("mirror copy-schemas old --yes").starts_with("copied 1 of 1 version"));
     old.out("group reset queue --share --topic orders --to-offset 2 --yes");
-    new.out("mirror promote old --yes");
+    let key = r#"{"keytype":"SCHEMA","subject":":.eu:a","version":1,"magic":1}"#;
+    let value = r#"{"subject":":.eu:a","version":1,"id":9,"schema":"\"int\""}"#;
+    old.feed("produce _schemas --key-separator =", format!("{key}={value}\n").as_bytes());
+    assert_eq!(Vec::from_iter(lasting(&new).into_keys()), ["schema:9"]);
+    new.out("mirror promote old --yes --leave-out schema:9");
     let group = &new.json("group describe queue")[0];
     assert_eq!(
         (&group["kind"], &group["partitions"][0]["committed"]),
         (&json!("share"), &json!(2))
     );
+}
+
+#[test]
+fn records_that_only_the_copy_has_compacted_count_once_the_source_stops_compacting() {
+    let source = RestorableSource::start_with("--set log.cleaner.backoff.ms=3600000", "");
+    let flags = "--shards 1 --memory 128M --set log.cleaner.backoff.ms=100";
+    let target = Launch { flags, ..Launch::default() }.start();
+    let (old, new) = (&source.cli, &Cli(target.address.to_string()));
+    old.out("topic alter orders --config segment.ms=1");
+    create(new, old);
+    for value in ["1", "2", "3"] {
+        old.feed("produce orders --key k", value.as_bytes());
+        await_equal(new);
+    }
+    old.out("topic alter orders --config cleanup.policy=compact");
+    wait_until("the copy's compaction", || !new.out("consume orders").starts_with('1'));
+    old.out("topic alter orders --config cleanup.policy=delete");
+    wait_until("the difference", || lasting(new).contains_key("old-records:orders"));
+    new.fails("mirror promote old --yes", REFUSED, "1 difference");
 }
 
 /// A source that can be restored from a backup.
@@ -174,9 +203,13 @@ struct RestorableSource {
 
 impl RestorableSource {
     fn start(settings: &str) -> RestorableSource {
+        RestorableSource::start_with("--set log.cleaner.backoff.ms=100", settings)
+    }
+
+    fn start_with(flags: &str, settings: &str) -> RestorableSource {
         let dir = Dir::empty();
-        let flags = "--shards 1 --memory 128M --set offsets.topic.num.partitions=1 \
-                     --set log.cleaner.backoff.ms=100";
+        let flags =
+            format!("--shards 1 --memory 128M --set offsets.topic.num.partitions=1 {flags}").leak();
         let node =
             Launch { flags, data: Some(dir.path().join("data")), ..Launch::default() }.start();
         let cli = Cli(node.address.to_string());

@@ -366,6 +366,7 @@ fn a_user_moves_with_its_password_its_quota_and_every_denial() {
     for words in ["user add eve", "user add gone", "user delete gone"] {
         old.as_root(words);
     }
+    old.as_root("acl add --allow-principal User:broker --cluster --operation All");
     old.as_root("quota set --user eve producer_byte_rate=5000");
     old.as_root("acl add --allow-principal User:eve --topic * --operation All");
     let prefix = "--topic secret --resource-pattern-type prefixed";
@@ -403,4 +404,8 @@ fn a_user_moves_with_its_password_its_quota_and_every_denial() {
     assert_eq!(new.run("eve", "produce orders").0, 0);
     assert_eq!(new.run("eve", "topic create secret-plans").0, 5);
     assert!(new.as_root("quota list").contains("5000"));
+    let rights = new.as_root("acl list --principal User:broker");
+    assert!(
+        rights.contains("Alter") && !rights.contains("ClusterAction") && !rights.contains("All")
+    );
 }

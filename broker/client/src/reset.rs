@@ -150,6 +150,9 @@ impl Admin {
         chosen: &[PartitionSelection],
         target: ResetTarget,
     ) -> Result<Vec<ResetPlan>> {
+        if groups.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut chosen_keys = BTreeSet::new();
         for PartitionSelection { topic, partitions } in chosen {
             chosen_keys.extend(self.partitions(topic, partitions)?);

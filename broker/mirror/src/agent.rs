@@ -9,7 +9,6 @@ use ringlog_metadata::mirror::{
     AgentReport, Difference, DifferenceKind, Mirror, MirrorChange, PartitionReport, TopicPhase,
 };
 
-use crate::cluster::Cluster;
 use crate::compare::SourceBounds;
 use crate::drain::{self, DrainVerdict, DrainWatch, SourcePosition};
 use crate::node::OwnCluster;
@@ -19,7 +18,7 @@ use crate::source::{self, SourceTopics, explain};
 use crate::status::MirrorStatus;
 use crate::topics::TopicFollower;
 use crate::verifier::{Clusters, RecordVerifier};
-use crate::{cluster, compare, groups, plan, rights};
+use crate::{cluster, compare, group_settings, groups, plan, rights};
 
 /// A failure that may pass is reported once it has lasted this long.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -163,7 +162,7 @@ impl Agent {
     fn try_round(&mut self, report: &mut AgentReport) -> Result<()> {
         let status = &cluster::status(&mut self.own, &self.name)?;
         for change in plan::save_progress(status) {
-            cluster::alter(&mut self.own, &self.name, &change)?;
+            self.save(&change)?;
         }
         if status.mirror.is_paused {
             self.source = None;
@@ -210,6 +209,18 @@ impl Agent {
         Ok(())
     }
 
+    /// Has the controller save a finding, which a later round would make again. A refusal must not
+    /// hold up the offsets: the topic may be deleted, or the controller may not be upgraded yet.
+    fn save(&mut self, finding: &MirrorChange) -> Result<()> {
+        match cluster::alter(&mut self.own, &self.name, finding) {
+            Err(error) if !error.is_transient() => {
+                tracing::debug!(mirror = self.name, %error, "a mirror's finding is not saved yet");
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
     /// The connections to the source.
     fn source(&mut self, mirror: &Mirror) -> Result<&mut Admin> {
         self.source.take_if(|(old, _)| !old.has_same_source(mirror));
@@ -235,20 +246,13 @@ impl Agent {
                 "the source is this very cluster, or has the same cluster id",
             ));
         }
-        match &status.mirror.source_cluster_id {
-            Some(id) if *id == found.cluster_id => {}
-            Some(_) => {
-                return Err(Error::refused("another cluster answers at the source's address"));
-            }
-            None if source.with_any(|client| client.version(&groups::FETCH_ONE)).is_err() => {
-                return Err(Error::refused(
-                    "the source is too old to tell its groups' offsets. It needs Kafka 2.8",
-                ));
-            }
-            None => {}
+        source::check_identity(source, &status.mirror)?;
+        let is_new = status.mirror.source_cluster_id.is_none();
+        if is_new && source.with_any(|client| client.version(&groups::FETCH_ONE)).is_err() {
+            return Err(Error::refused(
+                "the source is too old to tell its groups' offsets. It needs Kafka 2.8",
+            ));
         }
-        // This tells the handle the addresses of the leaders.
-        source.broker_ids().map_err(explain)?;
         if self.check_begun != status.mirror.check_asked {
             self.check_begun = status.mirror.check_asked;
             // The operator may have removed the cause of a refusal.
@@ -271,7 +275,7 @@ impl Agent {
         let read = self.source_schemas.catch_up(source).map_err(explain);
         let reserved = highest_schema_id(&*self.own.image()?);
         if let Some(id) = self.source_schemas.ids_to_reserve(reserved) {
-            cluster::alter(&mut self.own, &self.name, &MirrorChange::ReserveSchemaIds(id))?;
+            self.save(&MirrorChange::ReserveSchemaIds(id))?;
         }
         Ok(read)
     }
@@ -327,8 +331,9 @@ impl Agent {
         let clusters = &mut Clusters { source, own: &mut self.own, status, found, bounds: &bounds };
         let deadline = now() + COMPARING_TIME_MIN.max(now() - round.began);
         report.partitions_to_compare = self.verifier.run(clusters, is_wanted, deadline);
-        for change in status.topics.values().filter_map(|topic| self.verifier.stop(topic)) {
-            cluster::alter(&mut self.own, &self.name, &change)?;
+        let stops = status.topics.values().filter_map(|topic| self.verifier.stop(topic));
+        for change in Vec::from_iter(stops) {
+            self.save(&change)?;
         }
         Ok(bounds)
     }
@@ -353,6 +358,7 @@ impl Agent {
             }
         }
         let (_, source) = self.source.as_mut().expect("the round has begun");
+        found.extend(group_settings::differences(source, &mut self.own, round.status));
         found.extend(rights::differences(source, &mut self.own, round.status));
     }
 

@@ -18,6 +18,8 @@ const FETCH_WAIT_MS: i32 = 500;
 const EMPTY_RESPONSES_MAX: u32 = 10;
 /// The most bytes of a decompressed batch. A compacted topic has the same limit.
 const INFLATED_BYTES_MAX: usize = 100 << 20;
+/// The most records of a batch. Each takes 72 bytes here, but may have only 7 in the batch.
+const RECORDS_MAX: i32 = 1_000_000;
 /// No log reaches this offset. Sums of lower offsets cannot overflow.
 const OFFSET_MAX: i64 = 1 << 62;
 
@@ -180,6 +182,9 @@ pub fn records<'a>(batch: &Batch<'_>, codecs: &'a mut Codecs) -> Result<Vec<(i64
     // A batch that compaction has emptied may still name a codec.
     if header.records_count == 0 {
         return Ok(Vec::new());
+    }
+    if header.records_count > RECORDS_MAX {
+        return Err(Error::refused(format!("a batch has more than {RECORDS_MAX} records")));
     }
     let opened = batch.open(codecs, INFLATED_BYTES_MAX).map_err(damaged)?;
     let mut records = Vec::new();

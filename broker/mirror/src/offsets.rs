@@ -112,7 +112,9 @@ impl OffsetCopier<'_> {
                 }
             }
         }
-        if let Some(broker) = brokers.first().filter(|_| wanted.is_match(PROBE_GROUP)) {
+        // A narrow --groups spares the operator the daily warning, but proves nothing.
+        let probes = self.tasks.compares || wanted.is_match(PROBE_GROUP);
+        if let Some(broker) = brokers.first().filter(|_| probes) {
             self.check_rights(*broker)?;
         }
         Ok(self.round)
@@ -150,8 +152,7 @@ impl OffsetCopier<'_> {
         let results = probe.map_err(explain)?.into_values();
         if results.filter_map(Result::err).any(|error| error.kind == ErrorKind::NotAuthorized) {
             let text = "the login lacks Describe on the group '*', so the source may hide groups \
-                        whose offsets are then not copied. Grant that right, or name the groups \
-                        with --groups";
+                        whose offsets are then not copied";
             self.round
                 .differences
                 .push(Difference::lasting(text).of_all(DifferenceKind::HiddenGroups));

@@ -1,8 +1,11 @@
 //! Compares the records of one partition with those of its source, one fetch at a time.
 //!
 //! First both logs are read side by side. Where both have an offset, they must have the same
-//! record. A record that only one side has is a difference, unless the topic is compacted. Then
-//! both logs are read again, and each key must have the same latest record.
+//! record. If only one side has a record, compaction may be the cause. Then both logs are read
+//! again, and each key must have the same latest record.
+//!
+//! Invariant: logs are different only if no compaction can explain what was found, also one that
+//! ran during the reading, or under a policy that the topic no longer has.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -12,7 +15,7 @@ use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Record};
 
 use crate::log_reader::{self, Isolation, LogReader, Next};
 
-/// The most keys that are in memory, where they take about 70 MB. A partition with more is read
+/// The most keys that are in memory, where they take up to 130 MB. A partition with more is read
 /// several times, each time for a share of its keys.
 const KEYS_MAX: usize = 1_800_000;
 /// By this factor the number of shares grows when one has too many keys.
@@ -29,12 +32,13 @@ pub enum Side {
 pub enum Step<'a> {
     /// Call [`LogReader::fetch`] with the leader on this side.
     Fetch(Side, &'a mut LogReader),
-    Equal,
+    /// Compaction explains all differences. If there are any, this has the offset of the first.
+    Equal(Option<i64>),
     /// How the logs differ.
     Different(String),
 }
 
-/// The offsets that are compared, and the rule for those that only one side has.
+/// The offsets that are compared.
 #[derive(Clone)]
 pub struct ComparedRange {
     pub topic: String,
@@ -43,7 +47,6 @@ pub struct ComparedRange {
     pub start: i64,
     /// The copy's end.
     pub end: i64,
-    pub is_compacted: bool,
 }
 
 pub struct RecordComparison {
@@ -51,8 +54,8 @@ pub struct RecordComparison {
     /// By [`Side`].
     readers: [LogReader; 2],
     codecs: [Codecs; 2],
-    /// Whether compaction has left a record on only one side.
-    has_gaps: bool,
+    /// The first offset that only one side has.
+    first_gap: Option<i64>,
     /// Present during the second reading.
     keys: Option<LatestRecords>,
 }
@@ -65,7 +68,13 @@ struct LatestRecords {
     hashers: [RandomState; 2],
     /// By [`Side`]: the offset of a value, the complement of a tombstone's, or [`NO_RECORD`].
     latest: HashMap<[u64; 2], [i64; 2]>,
+    /// The keys that have differed in the last reading of this share. A key that is deleted while
+    /// the logs are read can look different once, so only a repetition counts.
+    suspects: Vec<KeyState>,
 }
+
+/// An entry of [`LatestRecords::latest`].
+type KeyState = ([u64; 2], [i64; 2]);
 
 const NO_RECORD: i64 = i64::MIN;
 
@@ -87,7 +96,7 @@ impl ComparedRange {
 impl RecordComparison {
     pub fn new(range: ComparedRange) -> RecordComparison {
         let readers = range.readers(range.start, Isolation::Everything);
-        RecordComparison { range, readers, codecs: Default::default(), has_gaps: false, keys: None }
+        RecordComparison { range, readers, codecs: Default::default(), first_gap: None, keys: None }
     }
 
     /// Goes on with what the readers have.
@@ -95,7 +104,7 @@ impl RecordComparison {
         let wanted = if self.keys.is_none() { self.walk()? } else { self.read_keys()? };
         Ok(match wanted {
             Progress::Needs(side) => Step::Fetch(side, &mut self.readers[side as usize]),
-            Progress::Ended(None) => Step::Equal,
+            Progress::Ended(None) => Step::Equal(self.first_gap),
             Progress::Ended(Some(difference)) => Step::Different(difference),
         })
     }
@@ -137,10 +146,7 @@ impl RecordComparison {
             let headers = batches.map(|batch| batch.map(|batch| *batch.header()));
             match overlap {
                 Overlap::Same => {}
-                Overlap::OneSided(_) if self.range.is_compacted => self.has_gaps = true,
-                Overlap::OneSided(offset) => {
-                    return Ok(Progress::different(format!("only one side has offset {offset}")));
-                }
+                Overlap::OneSided(offset) => _ = self.first_gap.get_or_insert(offset),
                 Overlap::Conflict(offset) => {
                     return Ok(Progress::different(format!("they differ at offset {offset}")));
                 }
@@ -149,15 +155,16 @@ impl RecordComparison {
                 header.inspect(|header| reader.pass(header));
             }
         }
-        if !self.has_gaps {
+        if self.first_gap.is_none() {
             return Ok(Progress::Ended(None));
         }
-        Ok(self.begin_share(0, 1))
+        Ok(self.begin_share(0, 1, Vec::new()))
     }
 
-    fn begin_share(&mut self, share: u64, shares: u64) -> Progress {
+    fn begin_share(&mut self, share: u64, shares: u64, suspects: Vec<KeyState>) -> Progress {
         let hashers = self.keys.take().map_or_else(Default::default, |keys| keys.hashers);
-        self.keys = Some(LatestRecords { share, shares, hashers, latest: HashMap::new() });
+        self.keys =
+            Some(LatestRecords { share, shares, hashers, latest: HashMap::new(), suspects });
         self.readers = self.range.readers(self.start(), Isolation::Committed);
         Progress::Needs(Side::Copy)
     }
@@ -178,15 +185,29 @@ impl RecordComparison {
             let add = |offset, record: &Record<'_>| keys.add(side, offset, record);
             let has_ended = self.readers[side as usize].read_committed(codecs, add)?;
             if keys.latest.len() >= KEYS_MAX {
-                return Ok(self.begin_share(0, shares * SHARES_GROWTH));
+                return Ok(self.begin_share(0, shares * SHARES_GROWTH, Vec::new()));
             }
             if !has_ended {
                 return Ok(Progress::Needs(side));
             }
         }
         let end = self.readers.iter().map(|reader| reader.position).min().unwrap_or_default();
-        Ok(match keys.count_different(start, end) {
-            0 if share + 1 < shares => self.begin_share(share + 1, shares),
+        if end < self.range.end {
+            let why = format!("a transaction is open at offset {end}");
+            return Err(Error::new(ErrorKind::Unavailable, why));
+        }
+        let is_repeated = |(key, both): &&KeyState| keys.latest.get(key) == Some(both);
+        let confirmed = keys.suspects.iter().filter(is_repeated);
+        let confirmed = confirmed.filter(|(_, both)| differs(both, start, end)).count();
+        if keys.suspects.is_empty() {
+            let different = keys.latest.iter().filter(|(_, both)| differs(both, start, end));
+            let suspects = Vec::from_iter(different.map(|(key, both)| (*key, *both)));
+            if !suspects.is_empty() {
+                return Ok(self.begin_share(share, shares, suspects));
+            }
+        }
+        Ok(match confirmed {
+            0 if share + 1 < shares => self.begin_share(share + 1, shares, Vec::new()),
             0 => Progress::Ended(None),
             count => Progress::different(format!(
                 "{}{} another latest record",
@@ -219,15 +240,14 @@ impl LatestRecords {
             latest[side as usize] = if record.value.is_some() { offset } else { !offset };
         }
     }
+}
 
-    /// How many keys have different values. A key with a record from `end` on is left out, because
-    /// only one side can have that yet.
-    fn count_different(&self, start: i64, end: i64) -> usize {
-        let is_new = |latest: &i64| *latest != NO_RECORD && (*latest).max(!*latest) >= end;
-        let value = |latest: i64| Some(latest).filter(|offset| *offset >= start.max(0));
-        let settled = self.latest.values().filter(|both| !both.iter().any(is_new));
-        settled.filter(|[own, theirs]| value(*own) != value(*theirs)).count()
-    }
+/// Whether a key with these latest records has different values. A key with a record from `end` on
+/// does not, because only one side can have that yet.
+fn differs(both: &[i64; 2], start: i64, end: i64) -> bool {
+    let is_new = |latest: &i64| *latest != NO_RECORD && (*latest).max(!*latest) >= end;
+    let [own, theirs] = both.map(|latest| Some(latest).filter(|offset| *offset >= start.max(0)));
+    own != theirs && !both.iter().any(is_new)
 }
 
 /// Compares two batches whose offsets overlap. Records before `start` do not count.

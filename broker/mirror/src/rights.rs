@@ -67,7 +67,7 @@ fn acls(cluster: &mut impl Cluster) -> Result<Option<BTreeSet<AclBinding>>> {
         return Ok(None);
     }
     check(response.error_code, &response.error_message)?;
-    let mut acls = BTreeSet::new();
+    let mut acls = Vec::new();
     for resource in response.resources {
         acls.extend(resource.acls.into_iter().map(|acl| AclBinding {
             principal: acl.principal,
@@ -79,7 +79,18 @@ fn acls(cluster: &mut impl Cluster) -> Result<Option<BTreeSet<AclBinding>>> {
             permission_type: acl.permission_type,
         }));
     }
-    Ok(Some(acls))
+    Ok(Some(acls.into_iter().flat_map(without_all_on_cluster).collect()))
+}
+
+/// Replaces the right All on the cluster with each of its operations, so that ClusterAction can
+/// stay behind.
+fn without_all_on_cluster(acl: AclBinding) -> Vec<AclBinding> {
+    let everything = (ResourceKind::Cluster as i8, AclOperation::All as i8, ALLOW);
+    if (acl.resource_type, acl.operation, acl.permission_type) != everything {
+        return vec![acl];
+    }
+    let operations = ResourceKind::Cluster.operations().iter();
+    operations.map(|operation| AclBinding { operation: *operation as i8, ..acl.clone() }).collect()
 }
 
 /// Whether an ACL of the source belongs into this cluster. `topics` are those of the mirror.
@@ -208,7 +219,7 @@ pub(crate) fn differences(
         Ok(users) => found.extend(users.iter().map(|user| {
             let text = format!(
                 "user {user} is missing here, or lacks a SCRAM mechanism. {COPY} with --users-from \
-                 copies a missing user"
+                 copies a user that this cluster does not have, so delete one that it has first"
             );
             Difference::lasting(text).named(DifferenceKind::User, user)
         })),

@@ -1,13 +1,16 @@
 //! Compares the source's schemas with this cluster's, from the topic `_schemas` of each. Copied
 //! records name their schemas by id, so each id has to mean the same on both sides.
 
-use ringlog_client::{Error, Result};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringlog_client::{Error, ErrorKind, Result, now};
 use ringlog_metadata::internal_topics::SCHEMAS_TOPIC;
 use ringlog_metadata::mirror::{Difference, DifferenceKind};
-use ringlog_registry::Registry;
+use ringlog_registry::{RecordSkipReason, Registry, RegistryRecord};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{self, EARLIEST, ListOffsetsResponse};
-use ringlog_wire::batch::Codecs;
+use ringlog_wire::batch::{Codecs, Record};
 
 use crate::cluster::Cluster;
 use crate::log_reader::{Isolation, LogReader};
@@ -15,6 +18,8 @@ use crate::source;
 
 /// A replay holds up to twice this many bytes.
 const REGISTRY_BYTES_MAX: usize = 128 << 20;
+/// After this time, the next round goes on with the reading.
+const READING_TIME_MAX: Duration = Duration::from_secs(10);
 /// This cluster's registry leaves so many ids to the source's, and more when half are used.
 const ID_GAP: i32 = 1_000_000;
 
@@ -25,16 +30,22 @@ pub struct SchemaReplay {
     /// The offset of the next record.
     position: i64,
     registry: Registry,
+    /// The schemas that the registry does not understand, by their records' keys.
+    skipped: BTreeMap<Vec<u8>, Difference>,
 }
 
 impl Default for SchemaReplay {
     fn default() -> SchemaReplay {
-        SchemaReplay { topic_id: None, position: 0, registry: Registry::new(REGISTRY_BYTES_MAX) }
+        let registry = Registry::new(REGISTRY_BYTES_MAX);
+        SchemaReplay { topic_id: None, position: 0, registry, skipped: BTreeMap::new() }
     }
 }
 
 impl SchemaReplay {
     /// Reads what the cluster's topic has got since the last call. It need not exist.
+    ///
+    /// # Errors
+    /// The topic cannot be read, or is too large. After a transient error, a further call goes on.
     pub fn catch_up(&mut self, cluster: &mut impl Cluster) -> Result<()> {
         let result = self.read(cluster);
         if result.as_ref().is_err_and(|error| error.code == Some(ErrorCode::OffsetOutOfRange)) {
@@ -58,12 +69,11 @@ impl SchemaReplay {
         }
         let mut reader = LogReader::new(SCHEMAS_TOPIC, 0, self.position, Isolation::Committed);
         let mut codecs = Codecs::default();
-        loop {
+        let deadline = now() + READING_TIME_MAX;
+        while now() < deadline {
             reader.fetch(cluster, first.leader_id)?;
-            let has_ended = reader.read_committed(&mut codecs, |offset, record| {
-                // The registry skips the same records.
-                _ = self.registry.apply(offset, record.key.unwrap_or_default(), record.value, None);
-            })?;
+            let has_ended =
+                reader.read_committed(&mut codecs, |offset, record| self.apply(offset, record))?;
             self.position = reader.position;
             if self.registry.statistics().is_full {
                 return Err(Error::refused("they take more than 128 MiB"));
@@ -72,6 +82,39 @@ impl SchemaReplay {
                 return Ok(());
             }
         }
+        Err(Error::new(ErrorKind::Unavailable, "the topic is not read to its end yet"))
+    }
+
+    fn apply(&mut self, offset: i64, record: &Record<'_>) {
+        let key = record.key.unwrap_or_default();
+        self.skipped.remove(key);
+        let why = match self.registry.apply(offset, key, record.value, None) {
+            // A misplaced record was never acknowledged, and a full replay fails as a whole.
+            Ok(()) | Err(RecordSkipReason::Misplaced(_) | RecordSkipReason::Full) => return,
+            Err(why) => why,
+        };
+        let skipped = RegistryRecord { key: key.into(), value: record.value.map(Vec::from) };
+        if let Some(id) = skipped.schema_id() {
+            let text = format!("the schema with the id {id} cannot be used here, because {why}");
+            let difference =
+                Difference::lasting(text).named(DifferenceKind::Schema, &id.to_string());
+            self.skipped.insert(skipped.key, difference);
+        }
+    }
+
+    /// Whether the cluster has the topic.
+    pub fn has_topic(&self) -> bool {
+        self.topic_id.is_some()
+    }
+
+    /// The state that the topic's records lead to.
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// The schemas that Ringlog's registry does not understand.
+    pub fn skipped(&self) -> impl Iterator<Item = &Difference> {
+        self.skipped.values()
     }
 
     /// The id up to which this cluster's registry should give out none, if this replay is the
@@ -85,7 +128,7 @@ impl SchemaReplay {
 
     /// The versions of this replay, which is the source's, that are missing or wrong `here`.
     pub fn differences(&self, here: &SchemaReplay) -> Vec<Difference> {
-        let mut found = Vec::new();
+        let mut found = Vec::from_iter(self.skipped().cloned());
         for (name, id) in self.registry.version_ids() {
             let schema_here = here.registry.schema_with_id(id);
             let what = match here.registry.id_of(name) {
@@ -94,7 +137,7 @@ impl SchemaReplay {
                 }
                 Some(own) if own == id => continue,
                 Some(own) => format!("has the id {id} in the source, but {own} here"),
-                None => "is missing here. Copy it with `ringlog schema import`".into(),
+                None => "is missing here. `ringlog mirror copy-schemas` copies it".into(),
             };
             let difference = Difference::lasting(format!("{name} {what}"));
             found.push(difference.named(DifferenceKind::Schema, &name.subject));

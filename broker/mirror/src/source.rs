@@ -125,6 +125,20 @@ pub(crate) fn topics(source: &mut Admin, is_wanted: impl Fn(&str) -> bool) -> Re
     Ok(found)
 }
 
+/// Checks that the source is still the mirror's, and tells the handle its brokers' addresses.
+///
+/// # Errors
+/// The source does not answer, or is another cluster.
+pub fn check_identity(source: &mut Admin, mirror: &Mirror) -> Result<()> {
+    let no_topic = requests::metadata(&[""; 0], false);
+    let response: MetadataResponse = source.call(&METADATA, &no_topic).map_err(explain)?;
+    let found = response.cluster_id.unwrap_or_default();
+    if mirror.source_cluster_id.as_ref().is_some_and(|id| *id != found) {
+        return Err(Error::refused("another cluster answers at the source's address"));
+    }
+    source.running_brokers().map(drop).map_err(explain)
+}
+
 /// Describes one topic of either cluster, if it exists. A list of all topics would leave it out in
 /// silence if the login may not describe it.
 pub(crate) fn named_topic(

@@ -1,13 +1,16 @@
 //! Decides which partitions' records are compared, and remembers the results.
 //!
 //! A partition that was found equal need not be read again while its leader follows the source
-//! without a break. A new agent knows no results, and so compares everything again.
+//! without a break, and while its topic keeps its `cleanup.policy`. A new agent knows no results,
+//! and so compares everything again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ringlog_client::{Admin, Error, ErrorKind, Result, counted, now};
-use ringlog_metadata::mirror::{Difference, Divergence, MirrorChange, PartitionReport};
+use ringlog_metadata::mirror::{
+    Difference, DifferenceKind, Divergence, MirrorChange, PartitionReport,
+};
 
 use crate::compare::{self, SourceBounds};
 use crate::node::OwnCluster;
@@ -28,9 +31,14 @@ type PartitionId = (String, i32);
 type Attachment = (i32, i64);
 
 enum Verdict {
-    Equal,
+    /// It has the first offset that only one side has, if there is one.
+    Equal(Option<i64>),
     Different(String),
-    Unreadable { error: Error, at: Instant, failures: u32 },
+    Unreadable {
+        error: Error,
+        at: Instant,
+        failures: u32,
+    },
 }
 
 /// What the comparisons of one round work with.
@@ -46,6 +54,8 @@ pub struct Clusters<'a> {
 #[derive(Default)]
 pub struct RecordVerifier {
     verdicts: BTreeMap<PartitionId, (Attachment, Verdict)>,
+    /// The `cleanup.policy` of each topic in the last round, by the topic's id.
+    policies: BTreeMap<String, Option<String>>,
     /// The comparison that the last round has not finished.
     running: Option<(PartitionId, Attachment, RecordComparison)>,
     /// When the mirror's rate allows the next fetch from the source.
@@ -60,6 +70,14 @@ fn attachment_of(report: &PartitionReport) -> Attachment {
     (report.leader_epoch, report.unbroken_since_ms)
 }
 
+/// Whether the source may compact a topic.
+fn is_compacted(topic: &TopicStatus) -> bool {
+    let settings = &topic.entry.settings;
+    // A copy whose source does not tell its settings has only the cautious ones.
+    let is_unknown = !settings.contains_key("delete.retention.ms");
+    is_unknown || settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+}
+
 impl RecordVerifier {
     fn verdict(&self, report: &PartitionReport) -> Option<&Verdict> {
         let (attachment, verdict) = self.verdicts.get(&id_of(report))?;
@@ -71,11 +89,11 @@ impl RecordVerifier {
     pub fn is_asked_for(&self, report: &PartitionReport) -> bool {
         report.needs_comparison
             && report.has_caught_up()
-            && !matches!(self.verdict(report), Some(Verdict::Equal | Verdict::Different(_)))
+            && !matches!(self.verdict(report), Some(Verdict::Equal(_) | Verdict::Different(_)))
     }
 
     /// Compares the partitions that `is_wanted` chooses, until the `deadline`. Returns how many of
-    /// them are left.
+    /// them have not been tried yet.
     pub fn run(
         &mut self,
         clusters: &mut Clusters<'_>,
@@ -87,34 +105,42 @@ impl RecordVerifier {
         let attachments = copying().flat_map(TopicStatus::reports).filter(|it| it.is_attached);
         let attachments = BTreeMap::from_iter(attachments.map(|it| (id_of(it), attachment_of(it))));
         self.running.take_if(|(id, attachment, _)| attachments.get(id) != Some(attachment));
-        let ids = BTreeSet::from_iter(copying().map(|topic| &topic.entry.id));
-        self.verdicts.retain(|(topic, _), _| ids.contains(topic));
+        // The copy compacts itself, and may do so before the source does. If the source then stops
+        // compacting, it keeps records that the copy has lost since their comparison.
+        let policy_of = |it: &TopicStatus| {
+            (it.entry.id.clone(), it.entry.settings.get("cleanup.policy").cloned())
+        };
+        let old_policies =
+            std::mem::replace(&mut self.policies, copying().map(policy_of).collect());
+        let is_unchanged = |topic: &String| {
+            self.policies.get(topic).is_some_and(|policy| old_policies.get(topic) == Some(policy))
+        };
+        self.verdicts.retain(|(topic, _), _| is_unchanged(topic));
+        self.running.take_if(|((topic, _), ..)| !is_unchanged(topic));
 
         let mut due = Vec::new();
-        let mut left = 0;
         for report in copying().flat_map(TopicStatus::reports) {
             let has_bounds = clusters.bounds.get(&report.topic).is_some_and(Result::is_ok);
             if !report.is_attached || !has_bounds || !is_wanted(self, report) {
                 continue;
             }
             match self.verdict(report) {
-                Some(Verdict::Equal | Verdict::Different(_)) => {}
+                Some(Verdict::Equal(_) | Verdict::Different(_)) => {}
                 Some(Verdict::Unreadable { at, .. }) if now() - *at < RETRY_PAUSE => {}
                 Some(Verdict::Unreadable { .. }) | None => due.push(report),
             }
         }
-        // The unfinished comparison comes first, or it would be lost.
+        // The unfinished comparison comes first, or it would be lost. Further attempts come last,
+        // so that a partition which keeps failing holds up neither the others nor a check.
         let running = self.running.as_ref().map(|(id, ..)| id.clone());
-        due.sort_by_key(|report| Some(id_of(report)) != running);
-        for report in due {
-            if left > 0 || now() >= deadline || !self.compare(clusters, report, deadline) {
-                left += 1;
-            }
-        }
-        if left == 0 {
+        due.sort_by_cached_key(|it| (Some(id_of(it)) != running, self.verdict(it).is_some()));
+        if due.first().map(|report| id_of(report)) != running {
             self.running = None;
         }
-        left
+        let done =
+            due.iter().take_while(|it| now() < deadline && self.compare(clusters, it, deadline));
+        let done = done.count();
+        due[done..].iter().filter(|report| self.verdict(report).is_none()).count()
     }
 
     /// Returns whether the partition has got its verdict.
@@ -167,14 +193,23 @@ impl RecordVerifier {
         for report in topic.reports() {
             let records = || format!("the records of {name}-{}", report.partition);
             match self.verdict(report) {
-                Some(Verdict::Equal) => {}
+                Some(Verdict::Equal(Some(offset))) if !is_compacted(topic) => {
+                    let text = format!(
+                        "only one side has {} at offset {offset}. Each key has the same latest \
+                         record, as if the topic was once compacted. To copy it again, run \
+                         `ringlog topic delete` here",
+                        records()
+                    );
+                    found.push(Difference::lasting(text).named(DifferenceKind::OldRecords, name));
+                }
+                Some(Verdict::Equal(_)) => {}
                 Some(Verdict::Different(how)) => {
                     let text = format!("{} are not those of the source: {how}", records());
                     found.push(Difference::lasting(text));
                 }
                 // Retention may delete records while they are read, so any error can pass.
                 Some(Verdict::Unreadable { error, failures, .. }) => found.push(Difference {
-                    is_passing: *failures < FAILURES_MAX,
+                    is_passing: error.is_transient() || *failures < FAILURES_MAX,
                     ..compare::unreadable(&records(), error)
                 }),
                 // A partition that has stopped is a difference already.
@@ -194,16 +229,11 @@ impl Clusters<'_> {
     fn range_of(&self, report: &PartitionReport) -> ComparedRange {
         let bounds = self.bounds.get(&report.topic).and_then(|bounds| bounds.as_ref().ok());
         let source_start = bounds.and_then(|bounds| bounds.starts.get(report.partition as usize));
-        let settings = &self.status.topics[&report.topic].entry.settings;
-        let policy = settings.get("cleanup.policy").map_or("", String::as_str);
-        // Without the source's settings, the copy has no others than the cautious ones.
-        let is_unknown = !settings.contains_key("delete.retention.ms");
         ComparedRange {
             topic: report.topic.clone(),
             index: report.partition,
             start: source_start.map_or(report.start, |start| report.start.max(*start)),
             end: report.end,
-            is_compacted: policy.contains("compact") || is_unknown,
         }
     }
 
@@ -218,7 +248,7 @@ impl Clusters<'_> {
         let no_leader = || Error::new(ErrorKind::Unavailable, "the partition has no leader");
         loop {
             match comparison.step()? {
-                Step::Equal => return Ok(Some(Verdict::Equal)),
+                Step::Equal(first_gap) => return Ok(Some(Verdict::Equal(first_gap))),
                 Step::Different(how) => return Ok(Some(Verdict::Different(how))),
                 Step::Fetch(..) if now() >= deadline => return Ok(None),
                 Step::Fetch(Side::Copy, reader) => {

@@ -1,7 +1,7 @@
 //! The child process. It is this program with the argument [`COMMAND`].
 //!
 //! It reads each [`WorkerJob`] from its standard input, and answers with a `Result<_, Invalid>`.
-//! Both travel as [frames](crate::frames). It ends when its input does.
+//! Both travel as [frames]. It ends when its input does.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -159,6 +159,9 @@ fn run(
     }?)
 }
 
+/// After this time, a batch takes no further payload, so that its caller can keep a deadline.
+pub(crate) const BATCH_TIME: std::time::Duration = std::time::Duration::from_millis(250);
+
 fn transcode(
     slots: &[LoadedSchema],
     direction: &Direction,
@@ -168,9 +171,11 @@ fn transcode(
 ) -> Vec<Result<usize, InvalidInput>> {
     let converters = Vec::from_iter(slots.iter().map(|_| OnceCell::new()));
     let mut lengths = Vec::with_capacity(payloads.len());
+    let began = ringlog_client::now();
     for &(slot, length) in payloads {
         let start = results.len();
-        if start >= RESULTS_BYTES_MAX {
+        let is_late = !lengths.is_empty() && ringlog_client::now() - began >= BATCH_TIME;
+        if start >= RESULTS_BYTES_MAX || is_late {
             break;
         }
         let payload = attachment.split_off(..length).expect("the parent has attached it");

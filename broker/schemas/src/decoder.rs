@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringlog_client::{DecodedPayload, Header, Message, Payload, UndecodablePayload, now};
 use ringlog_registry::{ResolvedSchema, SchemaFormat, topic_of};
 
-use crate::child::Direction;
+use crate::child::{BATCH_TIME, Direction};
 use crate::format::shortened;
 use crate::source::{SchemaCache, SchemaKey, resolve, text_bytes};
 use crate::{Error, SchemaName, SchemaSource, SchemaWorkers, SourceError, framing};
@@ -157,7 +157,7 @@ impl<'a> MessageDecoder<'a> {
     }
 
     /// The payloads that have a usable schema, in order. Those that name another go to `failed`.
-    /// Also returns how many messages it has looked at, which [`KNOWN_BYTES_MAX`] limits.
+    /// Also returns how many messages it has looked at, which memory and time limit.
     fn find_schemas<'m>(
         &self,
         topic: &str,
@@ -166,9 +166,11 @@ impl<'a> MessageDecoder<'a> {
     ) -> (Vec<PendingPayload<'m>>, usize) {
         let mut known = BTreeMap::new();
         let mut known_bytes = 0;
+        let began = now();
         let mut pending = Vec::with_capacity(messages.len());
         for (index, message) in messages.iter().enumerate() {
-            if known_bytes > KNOWN_BYTES_MAX {
+            // Each message may need a request for its schema.
+            if known_bytes > KNOWN_BYTES_MAX || (index > 0 && now() - began >= BATCH_TIME) {
                 return (pending, index);
             }
             for side in [Side::Key, Side::Value] {

@@ -17,7 +17,7 @@ use ringlog_registry::{
 };
 use serde::de::DeserializeOwned;
 
-use crate::child::{COMMAND, Direction, RESULTS_BYTES_MAX, WorkerJob};
+use crate::child::{BATCH_TIME, COMMAND, Direction, RESULTS_BYTES_MAX, WorkerJob};
 use crate::parsed_texts::ParsedTexts;
 use crate::source::text_bytes;
 use crate::{Error, InvalidInput, frames};
@@ -66,8 +66,8 @@ struct PoolState {
 
 impl SchemaWorkers {
     /// Converts some of the first payloads, at least one, and returns their results. How many
-    /// depends on their sizes and on those of the results, so the memory is bounded. An error that
-    /// is not [`Error::Invalid`] is the last result.
+    /// depends on their sizes and on those of the results, so memory and time are bounded. An error
+    /// that is not [`Error::Invalid`] is the last result.
     pub(crate) fn transcode(
         &self,
         direction: &Direction,
@@ -85,6 +85,7 @@ impl SchemaWorkers {
         // Only the payload that has ended the child may be blamed, so each gets its own job.
         let mut results = Vec::new();
         let mut bytes = 0;
+        let began = now();
         for payload in payloads.chunks(1).take(JOB_PAYLOADS_MAX) {
             match job(payload) {
                 Ok(result) => {
@@ -96,7 +97,7 @@ impl SchemaWorkers {
                     break;
                 }
             }
-            if bytes >= RESULTS_BYTES_MAX {
+            if bytes >= RESULTS_BYTES_MAX || now() - began >= BATCH_TIME {
                 break;
             }
         }

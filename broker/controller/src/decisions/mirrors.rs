@@ -496,6 +496,14 @@ impl ExistingMirror<'_> {
     }
 
     fn promote(&mut self, names: &[String], left_out: &[String]) -> Result<(), MetadataError> {
+        // All draining topics are sealed together, so they would all get the new exceptions.
+        let mut draining = self.topics.iter().filter(|(_, it)| it.phase == TopicPhase::Draining);
+        let has_others = self.mirror.is_draining || draining.any(|(name, _)| !names.contains(name));
+        if has_others && !names.is_empty() && self.mirror.left_out != left_out {
+            let text = "Another promotion waits, and leaves out other differences. Wait for it, or \
+                        call it off with `ringlog mirror resume`.";
+            return refuse(ErrorCode::InvalidRequest, text);
+        }
         // A late repetition must not open a mirror again that has ended.
         self.mirror.is_draining |= names.is_empty() && !self.mirror.is_ending;
         self.mirror.left_out = left_out.to_vec();

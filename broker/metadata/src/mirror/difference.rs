@@ -13,6 +13,8 @@ pub enum DifferenceKind {
     OldRecords,
     /// A group's offsets.
     Group,
+    /// A group's settings.
+    GroupSettings,
     /// The groups that the source does not show to the mirror's login.
     HiddenGroups,
     /// The versions of a subject.
@@ -26,11 +28,12 @@ pub enum DifferenceKind {
 }
 
 impl DifferenceKind {
-    const EACH: [DifferenceKind; 9] = [
+    const EACH: [DifferenceKind; 10] = [
         Self::Topic,
         Self::Settings,
         Self::OldRecords,
         Self::Group,
+        Self::GroupSettings,
         Self::HiddenGroups,
         Self::Schema,
         Self::Acl,
@@ -45,6 +48,7 @@ impl DifferenceKind {
             Self::Settings => ("settings", "settings"),
             Self::OldRecords => ("old-records", "old-records"),
             Self::Group => ("group", "groups"),
+            Self::GroupSettings => ("group-settings", "group-settings"),
             Self::HiddenGroups => ("hidden-groups", "hidden-groups"),
             Self::Schema => ("schema", "schemas"),
             Self::Acl => ("acl", "acls"),

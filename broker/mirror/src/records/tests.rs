@@ -118,62 +118,64 @@ impl Cluster for Log {
     }
 }
 
-/// The difference, or an empty text.
-fn compare(mut logs: [Log; 2], start: i64, is_compacted: bool) -> Result<String> {
+/// The result in words, or an empty text if the logs have the same records.
+fn compare(mut logs: [Log; 2], start: i64) -> Result<String> {
     let end = logs[Side::Copy as usize].end();
-    let range = ComparedRange { topic: "t".into(), index: 0, start, end, is_compacted };
+    let range = ComparedRange { topic: "t".into(), index: 0, start, end };
     let mut comparison = RecordComparison::new(range);
     loop {
         match comparison.step()? {
             Step::Fetch(side, reader) => _ = reader.fetch(&mut logs[side as usize], 1)?,
-            Step::Equal => return Ok(String::new()),
+            Step::Equal(None) => return Ok(String::new()),
+            Step::Equal(Some(gap)) => return Ok(format!("compacted from {gap}")),
             Step::Different(how) => return Ok(how),
         }
     }
 }
 
 #[test]
-fn logs_that_are_not_compacted_have_the_same_records_from_their_start() {
+fn both_logs_have_the_same_record_wherever_both_have_one() {
     for (copy, source, start, expected) in [
         ("a=1 b=2,c=3 d=4", "a=1 b=2,c=3 d=4", 0, ""),
         ("a=1 b=2", "a=1 b=2 c=3", 0, ""),
         ("a=1 b=2,c=3 d=4", "a=1 b=2,c=9 d=4", 0, "they differ at offset 2"),
         ("a=1 b=2,c=3 d=4", "a=9 b=9,c=3 d=4", 2, ""),
         ("a=1 b=2 c=3", "a=1 b=2,c=3", 0, "they differ at offset 1"),
-        ("a=1 _ a=3", "a=1 a=2 a=3", 0, "only one side has offset 1"),
-        ("a=1 a=2 a=3", "_ a=2 a=3", 0, "only one side has offset 0"),
+        ("a=1 _ a=3", "a=1 a=2 a=3", 0, "compacted from 1"),
+        ("a=1 a=2 a=3", "_ a=2 a=3", 0, "compacted from 0"),
     ] {
-        let found = compare([Log::of(copy), Log::of(source)], start, false).unwrap();
+        let found = compare([Log::of(copy), Log::of(source)], start).unwrap();
         assert_eq!(found, expected, "{copy} | {source}");
     }
 }
 
 #[test]
 fn compacted_logs_have_the_same_latest_record_of_each_key() {
+    let equal = "compacted from";
     let one = "1 key has another latest record";
     for (copy, source, expected) in [
-        ("a=1 a=2 z=0", "_ a=2 z=0", ""),
-        ("a=1 a= z=0", "_ _ z=0", ""),
+        ("a=1 a=2 z=0", "_ a=2 z=0", equal),
+        ("a=1 a= z=0", "_ _ z=0", equal),
         ("a=1 _ z=0", "_ _ z=0", one),
         ("a=1 a= z=0", "a=1 _ z=0", one),
         ("_ z=0", "a=1 z=0", one),
-        ("a=1 z=0", "_ z=0 a=2", ""),
-        ("a=1 z=0", "_ z=0 a=", ""),
-        ("a=1 !a=2 z=0", "a=1 _ _ z=0", ""),
+        ("a=1 z=0", "_ z=0 a=2", equal),
+        ("a=1 z=0", "_ z=0 a=", equal),
+        ("a=1 !a=2 z=0", "a=1 _ _ z=0", equal),
         ("a=1 !a=2 z=0", "_ !a=2 z=0", one),
         ("a=1 b=2 z=0", "_ c=2 z=0", "they differ at offset 1"),
     ] {
-        let found = compare([Log::of(copy), Log::of(source)], 0, true).unwrap();
-        assert_eq!(found, expected, "{copy} | {source}");
+        let found = compare([Log::of(copy), Log::of(source)], 0).unwrap();
+        assert!(found.starts_with(expected), "{copy} | {source}: {found}");
     }
 }
 
 #[test]
 fn a_source_that_ends_early_or_sends_a_damaged_batch_gives_no_verdict() {
-    assert!(compare([Log::of("a=1 b=2"), Log::of("a=1")], 0, false).unwrap_err().is_transient());
+    assert!(compare([Log::of("a=1 b=2"), Log::of("a=1")], 0).unwrap_err().is_transient());
     let mut damaged = Log::of("a=1");
     *damaged.batches[0].last_mut().unwrap() ^= 1;
-    assert!(compare([Log::of("a=1"), damaged], 0, false).is_err());
+    assert!(compare([Log::of("a=1"), damaged], 0).is_err());
 }
 
 /// Each side is compacted up to an offset of its own. One record is then lost from the source.
@@ -200,10 +202,32 @@ fn any_two_compactions_are_equal_until_a_latest_value_is_lost() {
                 last < cleaned && (offset < last || !has_value)
             })
         });
-        assert_eq!(compare([copy.clone(), source.clone()], 0, true).unwrap(), "", "seed {seed}");
+        let found = compare([copy.clone(), source.clone()], 0).unwrap();
+        assert!(found.is_empty() || found.starts_with("compacted"), "seed {seed}: {found}");
         let values = latest.values().filter(|(_, has_value)| *has_value);
         let (lost, _) = *random.choice(Vec::from_iter(values)).unwrap();
         let source = source.without(|offset| offset == lost);
-        assert_ne!(compare([copy, source], 0, true).unwrap(), "", "seed {seed}");
+        let found = compare([copy, source], 0).unwrap();
+        assert_eq!(found, "1 key has another latest record", "seed {seed}");
+    }
+}
+
+#[test]
+fn a_key_that_is_deleted_and_compacted_away_during_the_reading_is_no_difference() {
+    let mut logs = [Log::of("b=1 a=1 b=2"), Log::of("_ a=1 b=2")];
+    let mut comparison =
+        RecordComparison::new(ComparedRange { topic: "t".into(), index: 0, start: 0, end: 3 });
+    loop {
+        let reads_keys = comparison.keys.is_some();
+        match comparison.step().unwrap() {
+            Step::Fetch(side, reader) => {
+                if reads_keys && side == Side::Source {
+                    logs = [Log::of("b=1 a=1 b=2 a= b=3"), Log::of("_ _ b=2 _ b=3")];
+                }
+                reader.fetch(&mut logs[side as usize], 1).unwrap();
+            }
+            Step::Equal(_) => return,
+            Step::Different(how) => panic!("{how}"),
+        }
     }
 }

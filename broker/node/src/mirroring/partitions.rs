@@ -145,13 +145,10 @@ impl CopiedPartitions {
         self.partitions.insert(replica.topic_partition(), copied);
     }
 
-    /// Gives a partition a route. Its leader in the source may be another than before, even if the
-    /// last route has ended without a problem, as at a pause.
-    pub fn route(&mut self, logs: &LogStore, topic_partition: TopicPartition, route: Route) {
-        let Some(copied) = self.partitions.get_mut(&topic_partition) else { return };
-        copied.route = Some(route);
-        if let Some(partition) = copied.leader(logs) {
-            copied.copier.doubt(partition);
+    /// Gives a partition a route. Whatever has ended its last one has made it doubt the source.
+    pub fn route(&mut self, topic_partition: TopicPartition, route: Route) {
+        if let Some(copied) = self.partitions.get_mut(&topic_partition) {
+            copied.route = Some(route);
         }
     }
 

@@ -375,11 +375,8 @@ impl SourceCluster {
                     |id: &FetcherId| self.fetchers.get(id).map_or(0, SourceFetcher::member_count);
                 let ids = (0..count).map(|number| (leader.id, number));
                 let id = ids.min_by_key(load).expect("there is at least one");
-                self.copied.route(
-                    cx.logs,
-                    topic_partition,
-                    Route { fetcher: id, leader_epoch: leader.epoch },
-                );
+                self.copied
+                    .route(topic_partition, Route { fetcher: id, leader_epoch: leader.epoch });
                 self.fetchers.entry(id).or_insert_with(SourceFetcher::new).add(topic_partition);
                 id
             }

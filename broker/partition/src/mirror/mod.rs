@@ -189,9 +189,8 @@ impl PartitionCopier {
         }
     }
 
-    /// Has the source prove again that it continues the copy. Call this whenever the next answer
-    /// may come from another leader.
-    pub fn doubt<M: ChunkAllocator>(&mut self, partition: &Partition<M>) {
+    /// Has the source prove again that it continues the copy.
+    fn doubt<M: ChunkAllocator>(&mut self, partition: &Partition<M>) {
         self.step = match (self.step, self.last_batch) {
             (CopyStep::ReadingLastBatch, _) => CopyStep::ReadingLastBatch,
             (_, Some(_)) => CopyStep::Verifying,

@@ -95,7 +95,7 @@ fn parse(
 }
 
 fn tree_of(text: &[u8]) -> Result<Json, InvalidInput> {
-    Ok(str::from_utf8(text).map_err(InvalidInput::new)?.parse()?)
+    str::from_utf8(text).map_err(InvalidInput::new)?.parse()
 }
 
 impl ProtobufSchema {

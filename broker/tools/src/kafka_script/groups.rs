@@ -306,15 +306,18 @@ fn delete(admin: &mut Admin, groups: &[NamedGroup<'_>], out: &mut String) -> Res
             None => "The group id does not exist.",
             Some(group) if !group.members.is_empty() => "The group is not empty.",
             Some(_) => {
-                results[*name].clone()?;
-                deleted.push(quoted);
+                if results[*name].is_ok() {
+                    deleted.push(quoted);
+                }
                 continue;
             }
         };
         failures += &format!("* Group {quoted} could not be deleted due to: {why}\n");
     }
     let deleted = deleted.join(", ");
-    if failures.is_empty() {
+    let asked = Vec::from_iter(results.keys().cloned());
+    let outcome = crate::output::each(&asked, |name| results[name].clone());
+    if failures.is_empty() && outcome.is_ok() {
         *out += &format!("Deletion of requested consumer groups ({deleted}) was successful.\n");
         return Ok(());
     }
@@ -322,7 +325,7 @@ fn delete(admin: &mut Admin, groups: &[NamedGroup<'_>], out: &mut String) -> Res
     if !deleted.is_empty() {
         *out += &format!("\nThese consumer groups were deleted successfully: {deleted}\n");
     }
-    Ok(())
+    outcome
 }
 
 fn delete_offsets(

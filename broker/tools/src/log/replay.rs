@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use ringlog_wire::DecodeError;
-use ringlog_wire::batch::{Codecs, Record};
+use ringlog_wire::batch::{BatchHeader, Codecs, Record};
 use ringlog_wire::records::MetadataRecord;
 
 use super::files::{self, LogFileKind};
@@ -13,25 +13,33 @@ use super::segment::{BatchReader, SegmentItem};
 
 const METADATA_LOG: &str = "__cluster_metadata-0";
 
-/// Calls `each` with the offset and each record of a file, apart from control records. The reading
-/// ends with the file, also if a running or crashed broker has left an unfinished batch there.
-/// Returns the offset after the last batch, if there is one.
+/// How a file of batches ends.
+pub(super) struct FileEnd {
+    last_batch: Option<BatchHeader>,
+    /// Whether a part of a further batch follows, as a running or crashed broker can leave it.
+    is_torn: bool,
+}
+
+/// Calls `each` with the offset and each record of a file, apart from control records.
 pub(super) fn each_record(
     path: &Path,
     mut each: impl FnMut(i64, &Record<'_>) -> io::Result<()>,
-) -> io::Result<Option<i64>> {
+) -> io::Result<FileEnd> {
     let mut reader = BatchReader::open(path)?;
     let mut codecs = Codecs::default();
-    let mut end = None;
+    let mut last_batch = None;
     loop {
         let batch = match reader.read()?.1 {
             SegmentItem::Batch(batch) => batch,
             SegmentItem::Broken { error, is_torn: false } => return Err(files::invalid(error)),
-            SegmentItem::End | SegmentItem::Zeros(_) | SegmentItem::Broken { .. } => {
-                return Ok(end);
+            SegmentItem::Broken { is_torn: true, .. } => {
+                return Ok(FileEnd { last_batch, is_torn: true });
+            }
+            SegmentItem::End | SegmentItem::Zeros(_) => {
+                return Ok(FileEnd { last_batch, is_torn: false });
             }
         };
-        end = Some(batch.header().next_offset());
+        last_batch = Some(*batch.header());
         if batch.header().is_control() {
             continue;
         }
@@ -44,8 +52,12 @@ pub(super) fn each_record(
 }
 
 /// Calls `each` with the records of the newest snapshot of a metadata log, and then with the later
-/// ones. `dir` is the log's directory, or the data directory around it.
-pub(crate) fn replay_metadata(dir: &Path, mut each: impl FnMut(MetadataRecord)) -> io::Result<()> {
+/// ones. `dir` is the log's directory, or the data directory around it. Returns the time of the
+/// last batch after the snapshot, in milliseconds since 1970.
+pub(crate) fn replay_metadata(
+    dir: &Path,
+    mut each: impl FnMut(MetadataRecord),
+) -> io::Result<Option<i64>> {
     let inner = dir.join(METADATA_LOG);
     let files = files::files_in(if inner.is_dir() { &inner } else { dir })?;
     let mut decode = |record: &Record<'_>| {
@@ -62,9 +74,15 @@ pub(crate) fn replay_metadata(dir: &Path, mut each: impl FnMut(MetadataRecord)) 
     let newest = snapshots.rev().find_map(|file| {
         Some((&file.path, files::name_of(&file.path).split_once('-')?.0.parse().ok()?))
     });
+    // What a cut file lacks may be just the change that matters.
+    let whole = |end: FileEnd| match end.is_torn {
+        true => Err(files::invalid("a file ends in the middle of a batch. Copy it again")),
+        false => Ok(end.last_batch),
+    };
+    let mut time = None;
     let mut next = 0;
     if let Some((path, end)) = newest {
-        each_record(path, |_, record| decode(record))?;
+        whole(each_record(path, |_, record| decode(record))?)?;
         next = end;
     }
     for segment in files.iter().filter(|file| file.kind == LogFileKind::Segment) {
@@ -79,7 +97,10 @@ pub(crate) fn replay_metadata(dir: &Path, mut each: impl FnMut(MetadataRecord)) 
                 if is_new(offset) { decode(record) } else { Ok(()) }
             },
         )?;
-        next = next.max(end.unwrap_or_default());
+        if let Some(last) = whole(end)? {
+            next = next.max(last.next_offset());
+            time = Some(last.max_timestamp);
+        }
     }
-    Ok(())
+    Ok(time)
 }

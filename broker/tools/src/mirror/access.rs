@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ringlog_client::{Admin, Error, Result, counted};
+use ringlog_client::{Admin, ConfigScope, Error, Result, counted};
 use ringlog_config::MirrorLogins;
 use ringlog_metadata::access::acls::ALLOW;
 use ringlog_metadata::mirror::{ImportedCredential, MirrorChange};
+use ringlog_mirror::group_settings::{self, GroupSettings};
 use ringlog_mirror::rights::{self, AclBinding, Quotas};
 use ringlog_mirror::status::MirrorStatus;
 use ringlog_mirror::{cluster, source};
@@ -25,34 +26,39 @@ const USERS_PER_REQUEST_MAX: usize = 250;
 #[derive(Args, Clone, Debug)]
 pub(super) struct CopyArgs {
     /// The mirror's name
-    name: String,
+    pub name: String,
     /// The file with the login for the source on this machine [default: the mirror's]
     #[arg(long, value_name = "FILE")]
     source_config: Option<String>,
     /// Do not ask
     #[arg(long)]
-    yes: bool,
+    pub yes: bool,
 }
 
 /// What this cluster lacks.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 struct MissingAccess {
     acls: Vec<AclBinding>,
     quotas: Quotas,
+    group_settings: GroupSettings,
     credentials: Vec<ImportedCredential>,
 }
 
-fn connect_to_source(status: &MirrorStatus, args: &CopyArgs) -> Result<Admin> {
-    let mut mirror = status.mirror.clone();
-    mirror.source_config = args.source_config.clone().or(mirror.source_config);
-    // The file's own addresses keep the cluster from sending this user's login elsewhere.
-    let logins = MirrorLogins(mirror.source_config.iter().map(PathBuf::from).collect());
-    Admin::connect(&source::bootstrap(&logins, &mirror)?).map_err(source::explain)
+impl CopyArgs {
+    pub fn connect_to_source(&self, status: &MirrorStatus) -> Result<Admin> {
+        let mut mirror = status.mirror.clone();
+        mirror.source_config = self.source_config.clone().or(mirror.source_config);
+        // The file's own addresses keep the cluster from sending this user's login elsewhere.
+        let logins = MirrorLogins(mirror.source_config.iter().map(PathBuf::from).collect());
+        let mut source =
+            Admin::connect(&source::bootstrap(&logins, &mirror)?).map_err(source::explain)?;
+        source::check_identity(&mut source, &mirror).map(|()| source)
+    }
 }
 
 pub(super) fn copy_acls(admin: &mut Admin, args: &CopyArgs) -> Result<()> {
     let status = cluster::status(admin, &args.name)?;
-    let acls = rights::missing_acls(&mut connect_to_source(&status, args)?, admin, &status)?;
+    let acls = rights::missing_acls(&mut args.connect_to_source(&status)?, admin, &status)?;
     if acls.is_empty() {
         say("This cluster has all ACLs that concern the mirror.");
         return Ok(());
@@ -66,10 +72,11 @@ pub(super) fn copy_all(
     users_from: Option<&Path>,
 ) -> Result<()> {
     let status = cluster::status(admin, &args.name)?;
-    let source = &mut connect_to_source(&status, args)?;
+    let source = &mut args.connect_to_source(&status)?;
     let mut missing = MissingAccess {
         acls: rights::missing_acls(source, admin, &status)?,
         quotas: rights::missing_quotas(source, admin)?,
+        group_settings: group_settings::missing(source, admin, &status)?,
         credentials: Vec::new(),
     };
     let mut users = rights::missing_users(source, admin)?;
@@ -79,8 +86,8 @@ pub(super) fn copy_all(
             users.remove(&credential.name);
         }
     }
-    if missing.acls.is_empty() && missing.quotas.is_empty() && missing.credentials.is_empty() {
-        say("This cluster has all ACLs and quotas that concern the mirror.");
+    if missing == MissingAccess::default() {
+        say("This cluster has all ACLs, quotas and settings of groups that concern the mirror.");
     } else {
         missing.add(admin, args)?;
     }
@@ -89,7 +96,7 @@ pub(super) fn copy_all(
     }
     let why = match users_from {
         None => "their keys need --users-from, or add them with `ringlog user add`",
-        Some(_) => "the file lacks them, or they exist here with another SCRAM mechanism",
+        Some(_) => "the file lacks them, or they exist here and need `ringlog user delete` first",
     };
     let names = Vec::from_iter(users).join(", ");
     Err(Error::refused(format!("these users were not copied, because {why}: {names}")))
@@ -127,6 +134,14 @@ impl MissingAccess {
         for ((entity, name), value) in &self.quotas {
             say(&printable(&format!("quota {name}={value} for {entity}")));
         }
+        for (group, settings) in &self.group_settings {
+            for (name, value) in settings {
+                say(&printable(&format!("setting {name}={value} for group {group}")));
+            }
+        }
+        if !self.quotas.is_empty() || !self.group_settings.is_empty() {
+            say("These values replace any that this cluster has.");
+        }
         for credentials in &users {
             say(&printable(&format!(
                 "user {}, with its password in the file",
@@ -149,6 +164,9 @@ impl MissingAccess {
         });
         let entities = Vec::from_iter(entities);
         admin.with_any(|client| quota::alter_all(client, &entities))?;
+        for (group, settings) in &self.group_settings {
+            admin.change_settings(&ConfigScope::Group(group.clone()), settings, &[])?;
+        }
         for users in users.chunks(USERS_PER_REQUEST_MAX) {
             cluster::alter(admin, &args.name, &MirrorChange::ImportUsers(users.concat()))?;
         }
@@ -156,6 +174,7 @@ impl MissingAccess {
         let counts = [
             (acls.len(), "ACL", "ACLs"),
             (quotas.len(), "quota", "quotas"),
+            (self.group_settings.values().map(|it| it.len()).sum(), "setting", "settings"),
             (users.len(), "user", "users"),
         ];
         let added = counts.into_iter().filter(|(count, ..)| *count > 0);

@@ -104,6 +104,11 @@ pub(super) fn compare(
         let has_stopped = status.mirror.is_paused || status.has_ended();
         let agent = status.agent.unwrap_or_default();
         if let Some(differences) = agent.differences.filter(|_| agent.check_done >= number) {
+            for name in scope.left_out {
+                if !differences.iter().any(|it| it.is_left_out(std::slice::from_ref(name))) {
+                    warn(&format!("--leave-out {name} matches no difference now"));
+                }
+            }
             return Ok(differences);
         }
         if has_stopped {

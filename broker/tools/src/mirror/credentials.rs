@@ -11,10 +11,14 @@ use base64::prelude::BASE64_STANDARD;
 use regex::Regex;
 use ringlog_metadata::mirror::ImportedCredential;
 use ringlog_wire::records::{MetadataRecord, UserScramCredentialRecord};
-use ringlog_wire::sasl::scram::ScramHash;
+use ringlog_wire::sasl::scram::{self, ScramHash};
 use ringlog_wire::text;
 
-use crate::log;
+use crate::output::say;
+use crate::{log, time};
+
+const EXPECTED: &str = "Give the directory __cluster_metadata-0, or a file with the output of \
+                        `kafka-configs --zookeeper HOST:PORT --describe --entity-type users`";
 
 /// The credentials by user and mechanism.
 type Credentials = BTreeMap<(String, i8), ImportedCredential>;
@@ -25,20 +29,18 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<ImportedCredential>> {
     let credentials = if path.is_dir() {
         from_metadata_log(path)?
     } else {
-        from_zookeeper(&text::read(log::open_file(path)?.0)?)?
+        let text = text::read(log::open_file(path)?.0);
+        from_zookeeper(&text.map_err(|why| io::Error::other(format!("{why}. {EXPECTED}")))?)?
     };
     if credentials.is_empty() {
-        return Err(io::Error::other(
-            "it has no SCRAM keys. Give the directory __cluster_metadata-0, or a file with the \
-             output of `kafka-configs --zookeeper HOST:PORT --describe --entity-type users`",
-        ));
+        return Err(io::Error::other(format!("it has no SCRAM keys. {EXPECTED}")));
     }
     Ok(credentials.into_values().collect())
 }
 
 fn from_metadata_log(dir: &Path) -> io::Result<Credentials> {
     let mut credentials = Credentials::new();
-    log::replay_metadata(dir, |record| match record {
+    let last_change = log::replay_metadata(dir, |record| match record {
         MetadataRecord::UserScramCredential(record) => {
             let UserScramCredentialRecord {
                 name,
@@ -58,6 +60,9 @@ fn from_metadata_log(dir: &Path) -> io::Result<Credentials> {
         }
         _ => {}
     })?;
+    if let Some(time) = last_change.map(time::format) {
+        say(&format!("The metadata log ends at {time}. It lacks any password that was set later."));
+    }
     Ok(credentials)
 }
 
@@ -65,6 +70,7 @@ fn from_zookeeper(text: &str) -> io::Result<Credentials> {
     let user = Regex::new("^Configs for user-principal '(.*)' are (.*)$").expect("it is valid");
     let fields = "salt=([^,]+),stored_key=([^,]+),server_key=([^,]+),iterations=([0-9]+)";
     let keys = Regex::new(&format!("SCRAM-SHA-(256|512)={fields}")).expect("it is valid");
+    let is_allowed = |count: &i32| scram::ITERATIONS.contains(&(*count as u32));
     let mut credentials = Credentials::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| line.contains("SCRAM-SHA-")) {
         let invalid = || {
@@ -87,7 +93,7 @@ fn from_zookeeper(text: &str) -> io::Result<Credentials> {
                 salt: decode(salt)?,
                 stored_key: decode(stored_key)?,
                 server_key: decode(server_key)?,
-                iterations: iterations.parse().map_err(|_| invalid())?,
+                iterations: iterations.parse().ok().filter(is_allowed).ok_or_else(invalid)?,
             };
             credentials.insert((name.into(), mechanism), credential);
         }

@@ -4,6 +4,7 @@
 mod access;
 mod check;
 mod credentials;
+mod schemas;
 mod show;
 mod switch;
 
@@ -20,6 +21,7 @@ use self::access::CopyArgs;
 use self::check::{CheckArgs, LeftOut};
 use crate::connect::ConnectArgs;
 use crate::output::{confirm, printable, say};
+use crate::registry::RegistryArgs;
 
 /// How often a command that waits asks for the status.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -97,7 +99,7 @@ enum MirrorCommand {
     /// Let the partitions that have parted from their source test it again, after you have repaired
     /// the source
     Retry(ChosenTopics),
-    /// Copy the source's ACLs, quotas and SCRAM users
+    /// Copy the source's ACLs, quotas, SCRAM users and the settings of its groups
     CopyAccess {
         #[command(flatten)]
         args: CopyArgs,
@@ -109,6 +111,13 @@ enum MirrorCommand {
     },
     /// Copy only the source's ACLs: every denial, and the rights that concern the mirror
     CopyAcls(CopyArgs),
+    /// Copy the schemas in the source's topic _schemas to this cluster's registry, with their ids
+    CopySchemas {
+        #[command(flatten)]
+        args: CopyArgs,
+        #[command(flatten)]
+        registry: RegistryArgs,
+    },
     /// Delete a mirror. Its promoted topics stay
     Delete {
         /// The mirror's name
@@ -208,6 +217,9 @@ pub fn run(args: &MirrorArgs) -> Result<()> {
             access::copy_all(admin, args, users_from.as_deref())
         }
         MirrorCommand::CopyAcls(args) => access::copy_acls(admin, args),
+        MirrorCommand::CopySchemas { args, registry } => {
+            schemas::copy(admin, &bootstrap, args, registry)
+        }
         MirrorCommand::Delete { name, delete_topics, yes } => {
             delete(admin, name, *delete_topics, *yes)
         }

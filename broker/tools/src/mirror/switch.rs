@@ -15,6 +15,9 @@ use crate::output::{confirm, printable, say};
 /// After this time, every broker that answers knows of a change.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(30);
 
+const PROMOTED: &str =
+    "The topics are promoted, and take writes. Point their applications at this cluster.";
+
 /// The topics that a command is about.
 struct Choice<'a> {
     status: MirrorStatus,
@@ -87,7 +90,19 @@ pub(super) fn promote(admin: &mut Admin, chosen: &ChosenTopics, left_out: &[Stri
              off."
         ));
     }
-    await_promotion(admin, &choice)
+    let status = await_promotion(admin, &choice)?;
+    // A failover makes a topic writable too, but without a comparison.
+    let was_compared = |name: &String| status.topics[name].entry.state.promoted_at.is_some();
+    let mut in_scope = status.topics.keys().filter(|name| choice.scope.has(name)).peekable();
+    if !choice.names.iter().all(was_compared)
+        || (in_scope.peek().is_some() && !in_scope.any(was_compared))
+    {
+        return Err(Error::refused(
+            "the topics take writes, but after a failover. So they may lack what the source has",
+        ));
+    }
+    say(PROMOTED);
+    Ok(())
 }
 
 /// Fails if one of the `differences` needs the operator. A promotion of these topics that waits is
@@ -137,11 +152,11 @@ pub(super) fn fail_over(admin: &mut Admin, chosen: &ChosenTopics) -> Result<()> 
         confirm("Fail over?", chosen.yes)?;
         cluster::alter(admin, &chosen.name, &MirrorChange::Failover(choice.for_change()))?;
     }
-    await_promotion(admin, &choice)
+    await_promotion(admin, &choice).map(|_| say(PROMOTED))
 }
 
 /// Waits until the chosen topics take writes, and prints each new reason for the wait.
-fn await_promotion(admin: &mut Admin, choice: &Choice<'_>) -> Result<()> {
+fn await_promotion(admin: &mut Admin, choice: &Choice<'_>) -> Result<MirrorStatus> {
     let mut poller = StatusPoller::new(&choice.status.name);
     let mut shown = Vec::new();
     // At first, a broker may answer that does not know of the promotion yet.
@@ -169,9 +184,7 @@ fn await_promotion(admin: &mut Admin, choice: &Choice<'_>) -> Result<()> {
                     "topic {name} was deleted here, and is not promoted"
                 )));
             }
-            say("The topics are promoted, and take writes. Point their applications at this \
-                 cluster.");
-            return Ok(());
+            return Ok(status);
         }
         let is_draining = |topic: &String| status.topics[topic].phase() == TopicPhase::Draining;
         if is_open || waiting.iter().any(is_draining) {

@@ -40,7 +40,7 @@ struct RegistryContents {
 }
 
 impl RegistryContents {
-    fn read(registry: &RestClient) -> Result<RegistryContents> {
+    fn read(registry: &impl RegistryReader) -> Result<RegistryContents> {
         let mut contents = RegistryContents::default();
         contents.configs.insert(None, registry.get("/config")?);
         for subject in registry.subjects(true)? {
@@ -49,7 +49,7 @@ impl RegistryContents {
         Ok(contents)
     }
 
-    fn read_subject(&mut self, registry: &RestClient, subject: &str) -> Result<()> {
+    fn read_subject(&mut self, registry: &impl RegistryReader, subject: &str) -> Result<()> {
         for VersionNumber { version, deleted } in registry.versions(subject)? {
             let found = RegisteredSchema { deleted, ..registry.version(subject, Some(version))? };
             self.versions.insert(name_of(&found), found);
@@ -57,7 +57,7 @@ impl RegistryContents {
         self.read_settings(registry, subject)
     }
 
-    fn read_settings(&mut self, registry: &RestClient, subject: &str) -> Result<()> {
+    fn read_settings(&mut self, registry: &impl RegistryReader, subject: &str) -> Result<()> {
         if let Some(config) = if_found(registry.get(&path("config", Some(subject))))? {
             self.configs.insert(Some(subject.into()), config);
         }
@@ -241,9 +241,15 @@ fn after_import(before: RegistryMode) -> RegistryMode {
     if before == RegistryMode::Import { RegistryMode::ReadOnly } else { before }
 }
 
-pub(super) fn run(source: &RestClient, target: &RestClient, is_dry_run: bool) -> Result<()> {
+/// `source_name` stands before the errors of the source.
+pub(crate) fn run(
+    source: &impl RegistryReader,
+    source_name: &str,
+    target: &RestClient,
+    is_dry_run: bool,
+) -> Result<()> {
     let ModeBody { mode } = target.get("/mode")?;
-    let wanted = RegistryContents::read(source).map_err(|error| error.about("--from"))?;
+    let wanted = RegistryContents::read(source).map_err(|error| error.about(source_name))?;
     let mut present = RegistryContents::read(target)?;
     let conflicts = conflicts(&wanted, &present);
     if !conflicts.is_empty() {

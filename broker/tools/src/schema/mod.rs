@@ -1,6 +1,6 @@
 //! The commands of `ringlog schema`.
 
-mod import;
+pub(crate) mod import;
 mod propose;
 mod show;
 
@@ -117,7 +117,12 @@ pub fn run(args: &SchemaArgs) -> Result<()> {
         SchemaCommand::Mode { scope, set } => mode(registry, scope, *set),
         SchemaCommand::Import { from, dry_run } => {
             let source = RestClient::at(from, brokers.security().tls, brokers.timeout());
-            import::run(&source.map_err(|error| error.about("--from"))?, registry, *dry_run)
+            import::run(
+                &source.map_err(|error| error.about("--from"))?,
+                "--from",
+                registry,
+                *dry_run,
+            )
         }
     }
 }

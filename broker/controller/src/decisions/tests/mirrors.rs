@@ -116,6 +116,15 @@ fn a_topic_only_moves_forward_once_it_is_sealing() {
 }
 
 #[test]
+fn a_waiting_promotion_does_not_get_the_exceptions_of_another() {
+    let mut cluster = Cluster::mirroring();
+    let whole = MirrorChange::Promote { topics: Vec::new(), left_out: Vec::new() };
+    cluster.change_mirror(whole).unwrap();
+    let part = MirrorChange::Promote { topics: vec!["t".into()], left_out: vec!["groups".into()] };
+    assert_eq!(cluster.change_mirror(part), Err(ErrorCode::InvalidRequest));
+}
+
+#[test]
 fn a_broker_that_would_write_to_a_copy_and_a_mirror_exclude_each_other() {
     let mut cluster = Cluster::mirroring();
     assert!(cluster.register(4, |_| {}).is_err());

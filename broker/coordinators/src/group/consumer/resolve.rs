@@ -140,6 +140,8 @@ impl ConsumerGroup {
                 return Vec::new();
             }
         }
+        // The hash may still cover the topics of an expression that a member has given up.
+        self.compared_version = None;
         let records = self.resolved_records(at, resolving.done, version, begun_ms);
         // As in Kafka, if the records do not fit into a batch, a later heartbeat tries again.
         if rules::check_batch(&records, at.config.batch_bytes_max).is_err() {

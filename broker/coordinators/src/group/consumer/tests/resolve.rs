@@ -86,6 +86,19 @@ fn rule_75_expressions_change_and_go_with_their_last_member() {
 }
 
 #[test]
+fn rule_75_an_expression_that_matches_nothing_ends_the_target_of_the_one_before() {
+    let mut fixture = Fixture::new();
+    fixture.good(&regex_join("m", "a"));
+    fixture.timer();
+    fixture.good(&alive("m", 1));
+    fixture.now_ms += 20_000;
+    let mut request = alive("m", 2);
+    request.subscribed_topic_regex = Some("nothing".to_string());
+    fixture.heartbeat(1, &request);
+    assert_eq!(kinds(&fixture.timer()), ["regex", "epoch"]);
+}
+
+#[test]
 fn rule_75_what_is_no_expression_is_refused() {
     let mut fixture = Fixture::new();
     let (code, message) = fixture.bad(&regex_join("m", "a("));
