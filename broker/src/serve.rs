@@ -96,7 +96,7 @@ pub struct Server {
     status: Arc<SharedStatus>,
     membership: join::MembershipHandle,
     _watcher: Option<CertificateWatcher>,
-    _mirror_agents: Option<Agents>,
+    _mirror_agents: Agents,
 }
 
 /// Starts serving. This waits until a controller has registered the broker, and its logs are open.
@@ -266,9 +266,7 @@ impl StartingBroker {
         let queries = handle.remote().wrapping(ShardMessage::Query);
         let agents = Agents::start(shared.config.clone(), Arc::clone(&status), queries)
             .context("the thread for mirrors cannot be started")?;
-        if let Some(agents) = &agents {
-            shared.mirrors.agents.get_or_init(|| agents.thread());
-        }
+        shared.mirrors.agents.get_or_init(|| agents.thread());
         let config = shared.config.clone();
         let serving = Arc::clone(&status);
         let on_ready = Box::new(move || {

@@ -55,6 +55,7 @@ mod logins;
 mod metadata_changes;
 mod metadata_snapshots;
 mod mirror_checks;
+mod mirror_return;
 mod mirroring;
 mod monitoring;
 mod offsets;

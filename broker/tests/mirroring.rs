@@ -387,6 +387,13 @@ fn a_user_moves_with_its_password_its_quota_and_every_denial() {
     old.as_root(&format!("acl add --allow-principal User:alice --cluster {rights}"));
     assert_refused(&["[acl:User:eve] ", "[quota:user=eve] ", "[user:eve] "]);
 
+    let role = "--deny-principal RedpandaRole:interns --topic orders --operation Read";
+    old.as_root(&format!("acl add {role}"));
+    let (code, text) = new.run("root", "mirror copy-access old --yes");
+    assert!(code == 7 && text.contains("a denial for RedpandaRole:interns"), "{text}");
+    assert!(!new.as_root("acl list").contains("eve"));
+    old.as_root(&format!("acl delete {role}"));
+
     let (code, text) = new.run("root", "mirror copy-access old --yes");
     assert!(code == 7 && text.contains("need --users-from"), "{text}");
     let files = old.dir.path().join("data");

@@ -15,6 +15,7 @@
 #![allow(clippy::disallowed_methods)]
 #![deny(unsafe_code)]
 
+pub mod blocking;
 #[allow(unsafe_code)]
 pub mod buf;
 pub mod bus;

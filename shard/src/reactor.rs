@@ -6,8 +6,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -46,7 +44,7 @@ const COUNTED_SOCKETS_MAX: usize = 256;
 /// One end of a connection between two threads of this process. It has no address, so no other
 /// process can reach it. See [`Reactor::adopt`].
 #[derive(Debug)]
-pub struct Pipe(Socket);
+pub struct Pipe(pub(crate) Socket);
 
 impl Pipe {
     /// Both ends of a new connection.
@@ -55,13 +53,6 @@ impl Pipe {
     /// The process has no file descriptors left.
     pub fn pair() -> io::Result<[Pipe; 2]> {
         Ok(Socket::pair()?.map(Pipe))
-    }
-}
-
-/// Takes one end of an [`UnixStream::pair`], so that a thread without a ring can keep the other.
-impl From<UnixStream> for Pipe {
-    fn from(stream: UnixStream) -> Pipe {
-        Pipe(OwnedFd::from(stream).into())
     }
 }
 

@@ -1,10 +1,8 @@
 //! Threads for blocking work that belongs to no shard. Code that starts its threads here also runs
 //! in the simulation, which has only one.
 
-use std::io;
 use std::sync::Mutex;
 use std::sync::mpsc::{Sender, channel};
-use std::thread::Thread;
 
 use crate::seam::simulated;
 
@@ -25,17 +23,6 @@ pub fn map<T: Send, R: Send>(
         let ended = threads.into_iter().map(|thread| thread.join());
         ended.flat_map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
     })
-}
-
-/// Starts a thread that is a blocking client of other processes. The simulation cannot run such a
-/// thread, so this returns `None` there. `name` is the thread's name.
-///
-/// # Errors
-/// The thread cannot be started.
-pub fn client(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<Option<Thread>> {
-    simulated!(Ok(None));
-    let handle = std::thread::Builder::new().name(name.into()).spawn(work)?;
-    Ok(Some(handle.thread().clone()))
 }
 
 /// Starts a thread that calls `work` for each item that is sent to it, in order. Nobody waits for

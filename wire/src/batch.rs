@@ -128,6 +128,15 @@ macro_rules! field {
 }
 
 impl BatchHeader {
+    /// Like [`BatchHeader::parse`], for bytes that are spread over several slices.
+    ///
+    /// # Errors
+    /// As for [`BatchHeader::parse`].
+    pub fn parse_slices(slices: &[impl AsRef<[u8]>]) -> Result<BatchHeader, BatchError> {
+        let bytes = slices.iter().flat_map(|slice| slice.as_ref().iter().copied());
+        BatchHeader::parse(&Vec::from_iter(bytes.take(HEADER_BYTES)))
+    }
+
     /// Reads the first 61 bytes. The format and the length are checked, nothing else.
     ///
     /// # Errors

@@ -1,10 +1,12 @@
 //! Kafka's four security protocols. Each listener has one of them.
 
 mod client;
+mod token;
 
 use std::fmt;
 
-pub use self::client::ClientProperties;
+pub use self::client::{ClientProperties, ClientPropertiesError, read_token};
+pub use self::token::{ClientCredentials, TokenLogin, TokenSettingsError, TokenSource};
 
 /// Says whether the connections of a listener use TLS, and whether they log in with SASL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -85,7 +85,7 @@ pub fn describe(
         if body.name.as_ref().is_some_and(|wanted| *wanted != name) {
             continue;
         }
-        let mut report = BrokerReport::of_metadata(&metadata.image, &name, definition);
+        let mut report = BrokerReport::of_metadata(metadata.config_sources(), &name, definition);
         report.partitions.extend(own.all_partitions().filter(|it| it.mirror == name).cloned());
         report.agent = own.agents.get(&name).map(|agent| (**agent).clone());
         reports.insert(name, report);

@@ -2,20 +2,19 @@
 //! support, and explains failures to the user of a command.
 
 use std::io::{self, BufRead};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_client_core::{Failure, Greeting, advertised_address};
+use ringlog_shard::blocking::{self, Socket};
 use ringlog_shard::tls::ClientTls;
-use ringlog_shard::{HandshakeError, MaybeTlsStream};
+use ringlog_shard::{HandshakeError, MaybeTlsStream, Pipe};
 use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::message::Message;
 use ringlog_wire::sasl::login::SaslCredentials;
 
-use crate::connection::{CallError, Connection, FailureCause, ResponseLimits, login, open_stream};
+use crate::connection::{CallError, Connection, FailureCause, ResponseLimits, login, open_first};
 use crate::error::{Advice, Error, ErrorKind, Result};
 use crate::security::SecurityConfig;
 
@@ -133,7 +132,7 @@ pub(crate) enum ConnectionState {
 /// A connection to a broker, with the API versions that it supports.
 #[derive(Debug)]
 pub struct BrokerClient {
-    connection: Connection,
+    connection: Connection<Socket>,
     /// This broker alone.
     broker: BootstrapServers,
     pub(crate) state: ConnectionState,
@@ -171,25 +170,24 @@ impl BrokerClient {
         BrokerClient::begin(stream, broker)
     }
 
-    /// A connection to the broker of this process, which serves the other end of `socket`. It has
+    /// A connection to the broker of this process, to which `hand_over` gives the other end. It has
     /// the timeout and the client id of `bootstrap`, but no TLS and no login.
     ///
     /// # Errors
     /// The broker does not answer.
     pub fn within_process(
-        socket: UnixStream,
         bootstrap: &BootstrapServers,
+        hand_over: impl FnOnce(Pipe),
     ) -> Result<BrokerClient> {
-        let timeout = Some(bootstrap.timeout);
-        let limited = socket.set_read_timeout(timeout).and(socket.set_write_timeout(timeout));
-        limited.map_err(|error| cannot_connect(error.to_string()))?;
-        // A client only reads and writes, which is the same for both kinds of socket.
-        let stream = MaybeTlsStream::plain(TcpStream::from(OwnedFd::from(socket)));
-        BrokerClient::begin(stream, bootstrap.at("this node".into()).with_credentials(None))
+        let (socket, pipe) =
+            Socket::pair(bootstrap.timeout).map_err(|error| cannot_connect(error.to_string()))?;
+        hand_over(pipe);
+        let broker = bootstrap.at("this node".into()).with_credentials(None);
+        BrokerClient::begin(MaybeTlsStream::plain(socket), broker)
     }
 
     /// Asks for the API versions, and logs in.
-    fn begin(stream: MaybeTlsStream<TcpStream>, broker: BootstrapServers) -> Result<BrokerClient> {
+    fn begin(stream: MaybeTlsStream<Socket>, broker: BootstrapServers) -> Result<BrokerClient> {
         let greeting = Greeting {
             client_id: broker.client_id.clone(),
             login: broker.credentials.clone().map(login),
@@ -285,15 +283,15 @@ fn explain(CallError { api, cause }: CallError, broker: &BootstrapServers) -> Er
     error.about(&broker.addresses)
 }
 
-fn open(broker: &BootstrapServers) -> Result<MaybeTlsStream<TcpStream>> {
+fn open(broker: &BootstrapServers) -> Result<MaybeTlsStream<Socket>> {
     let BootstrapServers { addresses: address, timeout, tls, shortcut, .. } = broker;
     let found = match shortcut {
-        Some((advertised, socket)) if advertised == address => Ok(vec![*socket].into_iter()),
-        _ => address.to_socket_addrs(),
+        Some((advertised, socket)) if advertised == address => Ok(vec![*socket]),
+        _ => blocking::resolve(address),
     };
     let found = found
         .map_err(|error| cannot_connect(format!("expected HOST:PORT of a broker: {error}")))?;
-    open_stream(found.as_slice(), address, tls.as_ref(), *timeout).map_err(|error| {
+    open_first(found, address, tls.as_ref(), |to| Socket::connect(to, *timeout)).map_err(|error| {
         let is_tls = error.get_ref().is_some_and(|cause| cause.is::<HandshakeError>());
         Error { advice: is_tls.then_some(Advice::CheckTls), ..cannot_connect(error.to_string()) }
     })

@@ -196,7 +196,7 @@ impl QuorumInfo {
             if !quorum.state.current_voters.iter().any(is_unconfirmed) {
                 break;
             }
-            std::thread::sleep(POLL);
+            crate::sleep(POLL);
             quorum = QuorumInfo::read(client)?;
         }
         Ok(quorum)

@@ -1,13 +1,13 @@
 //! A blocking connection to one broker, which runs a [`ClientConnection`] on a socket.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_client_core::{ClientConnection, Failure, Greeting, Login, Readiness, Received};
 use ringlog_shard::tls::ClientTls;
-use ringlog_shard::{MaybeTlsStream, fs, net};
+use ringlog_shard::{MaybeTlsStream, blocking, fs, net};
 use ringlog_wire::api::Api;
 use ringlog_wire::frame;
 use ringlog_wire::message::Message;
@@ -83,11 +83,19 @@ pub fn open_stream(
     tls: Option<&ClientTls>,
     timeout: Duration,
 ) -> io::Result<MaybeTlsStream<TcpStream>> {
+    open_first(to.to_socket_addrs()?, address, tls, |to| net::connect(to, timeout))
+}
+
+/// Like [`open_stream`], for the sockets that `connect` makes.
+pub(crate) fn open_first<S: Read + Write>(
+    candidates: impl IntoIterator<Item = SocketAddr>,
+    address: &str,
+    tls: Option<&ClientTls>,
+    connect: impl Fn(SocketAddr) -> io::Result<S>,
+) -> io::Result<MaybeTlsStream<S>> {
     let mut refusal = io::Error::other("the name has no address");
-    for to in to.to_socket_addrs()? {
-        match net::connect(to, timeout)
-            .and_then(|socket| MaybeTlsStream::open(socket, address, tls))
-        {
+    for to in candidates {
+        match connect(to).and_then(|socket| MaybeTlsStream::open(socket, address, tls)) {
             Ok(stream) => return Ok(stream),
             Err(error) => refusal = error,
         }
@@ -100,12 +108,30 @@ pub fn login(credentials: Arc<SaslCredentials>) -> Login {
     Login { credentials, random: fs::random }
 }
 
+/// A blocking socket.
+pub trait TimedSocket: Read + Write {
+    /// How long a read may block, if that is limited.
+    fn read_limit(&self) -> Option<Duration>;
+}
+
+impl TimedSocket for TcpStream {
+    fn read_limit(&self) -> Option<Duration> {
+        self.read_timeout().ok().flatten()
+    }
+}
+
+impl TimedSocket for blocking::Socket {
+    fn read_limit(&self) -> Option<Duration> {
+        Some(self.timeout())
+    }
+}
+
 /// A connection with one request in flight, which never tries again. It does not read ahead, so its
 /// owner may take it apart between two requests.
 #[derive(Debug)]
-pub struct Connection {
+pub struct Connection<S = TcpStream> {
     /// The stream.
-    pub stream: MaybeTlsStream<TcpStream>,
+    pub stream: MaybeTlsStream<S>,
     /// The state of the protocol.
     pub protocol: ClientConnection,
     limits: ResponseLimits,
@@ -113,16 +139,16 @@ pub struct Connection {
     output: Vec<u8>,
 }
 
-impl Connection {
+impl<S: TimedSocket> Connection<S> {
     /// Takes over a new stream, agrees on the versions and logs in.
     ///
     /// # Errors
     /// The connection fails, or the broker refuses it.
     pub fn open(
-        stream: MaybeTlsStream<TcpStream>,
+        stream: MaybeTlsStream<S>,
         greeting: Greeting,
         limits: ResponseLimits,
-    ) -> Result<Connection, CallError> {
+    ) -> Result<Connection<S>, CallError> {
         let mut output = Vec::new();
         let protocol = ClientConnection::open(greeting, now(), &mut output);
         let mut connection = Connection { stream, protocol, limits, output };
@@ -192,11 +218,10 @@ impl Connection {
         let mut readiness = self.protocol.poll(now(), &mut self.output);
         if let Readiness::Throttled(until) = readiness {
             let pause = until.saturating_duration_since(now());
-            let timeout = self.stream.socket.read_timeout().ok().flatten();
-            if timeout.is_some_and(|timeout| pause > timeout) {
+            if self.stream.socket.read_limit().is_some_and(|limit| pause > limit) {
                 return Err(CallError { api: api.name, cause: FailureCause::Throttled(pause) });
             }
-            std::thread::sleep(pause);
+            crate::sleep(pause);
             readiness = self.protocol.poll(now(), &mut self.output);
         }
         if readiness == Readiness::Busy {

@@ -159,7 +159,7 @@ impl Consumer {
         if now() >= *self.failing_since.get_or_insert(began) + admin.timeout() {
             return Err(failures.pop().unwrap_or_else(|| self.stalled()));
         }
-        std::thread::sleep(BACKOFF.first);
+        crate::sleep(BACKOFF.first);
         Ok(())
     }
 

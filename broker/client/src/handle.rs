@@ -1,9 +1,10 @@
 //! The handle of a cluster: connections to its brokers, who leads which partition, and retries.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use ringlog_client_core::{Backoff, BrokerAddresses, Leader, Leaders, Retries};
+pub use ringlog_shard::blocking::{now, sleep, wall_ms};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::metadata::{self, MetadataResponse, MetadataResponseTopic};
@@ -41,18 +42,6 @@ pub struct Admin {
 enum RequestTarget {
     Any,
     Broker(i32),
-}
-
-/// The steady clock of clients.
-#[allow(clippy::disallowed_methods, reason = "a client runs no shard and is not simulated")]
-pub fn now() -> Instant {
-    Instant::now()
-}
-
-/// The time in milliseconds since 1970.
-#[allow(clippy::disallowed_methods, reason = "a client runs no shard and is not simulated")]
-pub fn wall_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
 /// The name of a topic in a Metadata response.
@@ -222,7 +211,7 @@ impl Admin {
             let may_wait = !self.addresses.advertised().is_empty() && now() < deadline;
             match result {
                 Err(error) if error.is_transient() && may_wait => {
-                    std::thread::sleep(retries.failed().min(deadline - now()));
+                    sleep(retries.failed().min(deadline - now()));
                 }
                 done => return done,
             }

@@ -46,14 +46,15 @@ pub use self::cluster::{
     BrokerStatus, ClusterStatus, PlanProgress, QuorumStatus, UnhealthyPartition, VoterStatus,
 };
 pub use self::connection::{
-    CallError, Connection, FailureCause, ResponseLimits, login, open_stream, read_frame,
+    CallError, Connection, FailureCause, ResponseLimits, TimedSocket, login, open_stream,
+    read_frame,
 };
 pub use self::consumer::{Consumer, ReadOptions, StartPosition};
 pub use self::error::{Advice, Error, ErrorKind, Result, check};
 pub use self::group::{
     ConsumingGroup, GroupDescription, GroupPartition, GroupSummary, MemberDescription, StreamsTasks,
 };
-pub use self::handle::{Admin, now, wall_ms};
+pub use self::handle::{Admin, now, sleep, wall_ms};
 pub use self::health::PartitionHealth;
 pub use self::lag::LagCause;
 pub use self::member::{Assignment, GroupMember, Membership, PartitionOffsets};

@@ -158,7 +158,7 @@ impl Admin {
             if pending.is_empty() || round == ROUNDS_MAX || now() >= deadline {
                 break;
             }
-            std::thread::sleep(BACKOFF.after(round - 1));
+            crate::sleep(BACKOFF.after(round - 1));
             let topics = by_topic(pending.iter().map(|key| (&key.0, ()))).map(|(name, _)| name);
             if self.metadata(Some(&topics.collect::<Vec<_>>())).is_err() {
                 break;

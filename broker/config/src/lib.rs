@@ -38,6 +38,7 @@ mod sources;
 mod tests;
 mod tier;
 pub mod tls;
+mod tokens;
 mod volumes;
 pub mod web;
 

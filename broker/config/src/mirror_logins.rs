@@ -12,9 +12,10 @@ use std::path::{Path, PathBuf};
 
 use ringlog_metadata::mirror::Mirror;
 use ringlog_wire::Address;
-use ringlog_wire::security::ClientProperties;
+use ringlog_wire::security::{ClientProperties, ClientPropertiesError};
 
 use crate::error::{InvalidValue, invalid};
+use crate::tokens;
 
 /// The setting in which a file lists the addresses that its login is for.
 const ADDRESSES: &str = "bootstrap.servers";
@@ -40,7 +41,12 @@ impl MirrorLogins {
             ));
         }
         let bytes = read_file(path).map_err(InvalidValue::new)?;
-        let mut file = ClientProperties::parse(&bytes, read_file).map_err(InvalidValue::new)?;
+        let get_token = |login| {
+            let credentials = tokens::credentials(login, read_file);
+            credentials.map_err(|why| ClientPropertiesError::NoToken(why.into()))
+        };
+        let file = ClientProperties::parse_with_tokens(&bytes, get_token);
+        let mut file = file.map_err(InvalidValue::new)?;
         let listed = file.take(ADDRESSES).unwrap_or_default();
         let listed = Vec::from_iter(listed.split(',').filter_map(parse_address));
         for address in mirror.source.split(',') {

@@ -10,9 +10,10 @@ use ringlog_metadata::mirror::{
 };
 
 use crate::compare::SourceBounds;
-use crate::drain::{self, DrainVerdict, DrainWatch, SourcePosition};
+use crate::drain::{DrainVerdict, DrainWatch, SourcePosition};
 use crate::node::OwnCluster;
 use crate::offsets::{CopiedTopics, OffsetCopier, OffsetsRound, RoundTasks};
+use crate::promoted::{self, PromotedWatch};
 use crate::schemas::SchemaReplay;
 use crate::source::{self, SourceTopics, explain};
 use crate::status::MirrorStatus;
@@ -55,7 +56,7 @@ pub struct Agent {
     check_begun: u64,
     compared_at: Option<Instant>,
     drain: DrainWatch,
-    started: Instant,
+    promoted: PromotedWatch,
     failing_since: Option<Instant>,
     report: AgentReport,
 }
@@ -91,7 +92,7 @@ impl Agent {
             check_begun: 0,
             compared_at: None,
             drain: DrainWatch::default(),
-            started: now(),
+            promoted: PromotedWatch::default(),
             failing_since: None,
             report: AgentReport::default(),
         }
@@ -184,8 +185,14 @@ impl Agent {
         let (_, source) = self.source.as_mut().expect("the round has begun");
         self.topics.read_settings(source, status, &round.found.topics, round.is_comparing)?;
         round.differences = self.topics.follow(&mut self.own, status, &round.found)?;
+        if round.is_comparing {
+            self.topics.save_defaults(&mut self.own, status, &round.found)?;
+        }
         let mut offsets = self.copy_offsets(round, is_slow)?;
         round.differences.append(&mut offsets.differences);
+        for (name, topic) in status.topics.iter().filter(|(_, topic)| topic.phase().copies()) {
+            round.differences.extend(compare::silent_ends(name, topic));
+        }
         if is_slow {
             self.slow_round_at = Some(round.began);
         }
@@ -238,7 +245,10 @@ impl Agent {
         let own_cluster_id = self.own.image()?.cluster_id.clone();
         let pattern = source::pattern(&status.mirror.topics)?;
         // A narrower pattern does not end the copy of a topic that the mirror has.
-        let is_wanted = |name: &str| pattern.is_match(name) || status.topics.contains_key(name);
+        let is_wanted = |name: &str| {
+            status.topics.contains_key(name)
+                || (pattern.is_match(name) && !source::is_bookkeeping(name))
+        };
         let source = self.source(&status.mirror)?;
         let found = source::topics(source, is_wanted).map_err(explain)?;
         if *found.cluster_id == *own_cluster_id {
@@ -380,8 +390,9 @@ impl Agent {
         let waits_for = lines(blocking.filter(|it| it.blocks(is_awaited, &status.mirror.left_out)));
         let bounds = bounds.into_iter().filter(|(name, _)| is_awaited(name));
         let ends = bounds.filter_map(|(name, bounds)| Some((name, bounds.ok()?.ends))).collect();
-        let now_ms = (now() - self.started).as_millis() as i64;
-        match self.drain.judge(now_ms, status, SourcePosition { ends, offsets_digest }, waits_for) {
+        let read_at = round.began..now();
+        match self.drain.judge(read_at, status, SourcePosition { ends, offsets_digest }, waits_for)
+        {
             DrainVerdict::Complete(seal) => cluster::alter(&mut self.own, &self.name, &seal)?,
             DrainVerdict::Waiting(reasons) => report.waits_for = reasons,
         }
@@ -391,20 +402,13 @@ impl Agent {
 
     /// Warns of producers that still write to the source of a promoted topic.
     fn watch_promoted(&mut self, status: &MirrorStatus, report: &mut AgentReport) -> Result<()> {
-        let planned = |name: &str| status.topics.get(name)?.entry.state.promoted_at;
-        if !status.topics.keys().any(|name| planned(name).is_some()) {
+        if !status.topics.keys().any(|name| promoted::promoted_at(status, name).is_some()) {
             return Ok(());
         }
-        let source = self.source(&status.mirror)?;
-        let mut found = source::topics(source, |name| planned(name).is_some())?;
-        // The way back may use the same address and the same names, but other topics.
-        let is_same_cluster = status.mirror.source_cluster_id.as_ref() == Some(&found.cluster_id);
-        found.topics.retain(|name, topic| {
-            is_same_cluster && plan::is_same_topic(&status.topics[name], topic)
-        });
-        let mut grown = source.end_offsets(&Vec::from_iter(found.topics.into_keys()))?;
-        grown.retain(|name, ends| planned(name).is_some_and(|at| drain::sum(ends) > at));
-        report.warnings.extend(grown.keys().take(LINES_MAX).map(|name| {
+        self.source(&status.mirror)?;
+        let (_, source) = self.source.as_mut().expect("it was just set");
+        let written = self.promoted.run(source, &mut self.own, status)?;
+        report.warnings.extend(written.iter().take(LINES_MAX).map(|name| {
             format!(
                 "topic {name} has got records in the source after its promotion, and they are not \
                  copied. Move their producer to this cluster"

@@ -61,6 +61,22 @@ pub fn copy(
     found.into_iter().map(|difference| difference.in_topics([name])).collect()
 }
 
+/// The partitions of the copy `name` whose source does not send its last offsets. No client can
+/// tell whether those have records, so the operator decides.
+pub(crate) fn silent_ends(name: &str, topic: &TopicStatus) -> Vec<Difference> {
+    let describe = |report: &PartitionReport| {
+        let text = format!(
+            "the source sends no record for the last {} of {name}-{}, from {} on. Redpanda hides \
+             batches of its own there. With another source, records may be missing",
+            counted(report.lag().unwrap_or_default() as usize, "offset", "offsets"),
+            report.partition,
+            report.end,
+        );
+        Difference::lasting(text).named(DifferenceKind::LogEnd, name).in_topics([name])
+    };
+    topic.reports().filter(|report| report.is_source_silent).map(describe).collect()
+}
+
 fn bounds_of_copy(name: &str, topic: &TopicStatus, source: &SourceBounds) -> Vec<Difference> {
     let passing = |what: &str| Difference::passing(format!("topic {name} {what}"));
     if [source.starts.len(), source.ends.len()] != [topic.partitions.len(); 2] {
@@ -69,7 +85,11 @@ fn bounds_of_copy(name: &str, topic: &TopicStatus, source: &SourceBounds) -> Vec
     let start = |report: &PartitionReport| source.starts[report.partition as usize];
     let end = |report: &PartitionReport| source.ends[report.partition as usize];
     let mut found = Vec::new();
-    if !topic.all_report(|report| report.end == end(report)) {
+    // A silent source is a difference of its own.
+    let reached = |report: &PartitionReport| {
+        report.source_end.filter(|_| report.is_source_silent).unwrap_or(report.end)
+    };
+    if !topic.all_report(|report| reached(report) == end(report)) {
         found.push(passing("lacks records, or its source has not confirmed the last ones"));
     }
     if !topic.all_report(|report| report.start >= start(report)) {

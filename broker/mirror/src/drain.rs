@@ -4,14 +4,16 @@
 //! while, and a [comparison](crate::compare) finds no difference.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use ringlog_metadata::mirror::{MirrorChange, TopicPhase};
 
 use crate::status::MirrorStatus;
 
-/// For how many milliseconds the source has to stand still. A consumer that still runs commits in
+/// For how long the source has to stand still. A consumer that still runs commits in
 /// this time, because `auto.commit.interval.ms` is 5,000 by default.
-pub const STILL_MS: i64 = 6000;
+pub const STILL: Duration = Duration::from_secs(6);
 
 /// What a round has seen of the source's draining topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,15 +37,16 @@ pub enum DrainVerdict {
 /// Watches the source while topics are draining.
 #[derive(Debug, Default)]
 pub struct DrainWatch {
-    /// The source's last position, and since when it has had it on the steady clock.
-    last: Option<(SourcePosition, i64)>,
+    /// The source's last position, and since when it is known to have had it.
+    last: Option<(SourcePosition, Instant)>,
 }
 
 impl DrainWatch {
-    /// Judges a round. `waits_for` has the differences that stand in the way.
+    /// Judges a round, which has read the source at some time within `read_at`. `waits_for` has the
+    /// differences that stand in the way.
     pub fn judge(
         &mut self,
-        now_ms: i64,
+        read_at: Range<Instant>,
         status: &MirrorStatus,
         source: SourcePosition,
         mut waits_for: Vec<String>,
@@ -53,17 +56,17 @@ impl DrainWatch {
             let ends = source.ends.get(name).map_or(&[][..], Vec::as_slice);
             sealed.push((topic.entry.id.clone(), sum(ends)));
         }
-        let since_ms = match self.last.take() {
-            Some((last, since_ms)) if last == source => since_ms,
+        let since = match self.last.take() {
+            Some((last, since)) if last == source => since,
             Some((last, _)) => {
                 waits_for.extend(movement(&last, &source));
-                now_ms
+                read_at.end
             }
-            None => now_ms,
+            None => read_at.end,
         };
-        self.last = Some((source, since_ms));
-        if waits_for.is_empty() && now_ms - since_ms < STILL_MS {
-            waits_for.push(format!("the source has to stand still for {} s", STILL_MS / 1000));
+        self.last = Some((source, since));
+        if waits_for.is_empty() && read_at.start < since + STILL {
+            waits_for.push(format!("the source has to stand still for {} s", STILL.as_secs()));
         }
         if waits_for.is_empty() {
             DrainVerdict::Complete(MirrorChange::Seal(sealed))

@@ -13,8 +13,10 @@
 //! | Compare records, for a check, for a promotion or if a leader asks. | `records` | `verifier` |
 //! | For a check or a promotion, list all differences. | [`compare`] | [`rights`], `schemas` |
 //! | Seal the draining topics once there is none. | [`drain`] | |
+//! | Look for producers that still write to the source. | `promoted` | [`way_back`] |
 //!
-//! `agent` runs these steps, and [`Agents`] owns the threads.
+//! `agent` runs these steps, and [`Agents`] owns the threads. They wait only through
+//! `ringlog_shard::blocking`, so the simulator runs all of this as it is.
 //!
 //! Invariants:
 //! - An agent keeps nothing that the next agent would need. Each step can be repeated, and two
@@ -32,6 +34,7 @@ mod log_reader;
 mod node;
 mod offsets;
 pub mod plan;
+mod promoted;
 mod records;
 pub mod rights;
 pub mod schemas;
@@ -41,5 +44,6 @@ pub mod status;
 mod threads;
 mod topics;
 mod verifier;
+pub mod way_back;
 
 pub use threads::Agents;

@@ -1,16 +1,18 @@
 //! Reads the batches of one partition from either cluster, which need not be trusted.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ringlog_client::{Error, ErrorKind, Result, check, requests};
 use ringlog_wire::api::Api;
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
+use ringlog_wire::api::list_offsets::{self, EARLIEST, ListOffsetsResponse};
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Record};
 
 use crate::cluster::Cluster;
 
-/// The versions that name topics, and that know zstd.
-const FETCH: Api = Api { min: 10, max: 11, ..fetch::API };
+/// The version that knows zstd, and in which a leader cannot send its client to another replica.
+const FETCH: Api = Api { min: 10, max: 10, ..fetch::API };
 const FETCH_BYTES: i32 = 4 << 20;
 /// How long a leader may take to find the records, which may be in a bucket.
 const FETCH_WAIT_MS: i32 = 500;
@@ -51,6 +53,8 @@ pub struct LogReader {
     pub start: i64,
     /// The log's end in the last response.
     end: Option<i64>,
+    /// The last offsets of the log, if its leader is known to send no batch for them.
+    pub silent_end: Option<Range<i64>>,
     bytes: Vec<u8>,
     /// How many of those bytes were passed.
     passed: usize,
@@ -70,6 +74,7 @@ impl LogReader {
             position,
             start: 0,
             end: None,
+            silent_end: None,
             bytes: Vec::new(),
             passed: 0,
             empty_responses: 0,
@@ -97,10 +102,12 @@ impl LogReader {
         if let Some(data) = data {
             check(data.error_code, &None)?;
             self.start = data.log_start_offset;
-            self.end = Some(match self.isolation {
+            let end = match self.isolation {
                 Isolation::Everything => data.high_watermark,
                 Isolation::Committed => data.last_stable_offset,
-            });
+            };
+            let silent = self.silent_end.as_ref().filter(|silent| silent.end == end);
+            self.end = Some(silent.map_or(end, |silent| silent.start));
             let aborted = data.aborted_transactions.into_iter().flatten();
             self.aborted_ahead = aborted.map(|it| (it.first_offset, it.producer_id)).collect();
             self.aborting.clear();
@@ -174,6 +181,15 @@ impl LogReader {
         }
         Ok(matches!(self.next(), Next::End))
     }
+}
+
+/// The first offset of a partition, according to its `leader`.
+pub fn log_start(cluster: &mut impl Cluster, leader: i32, topic: &str, index: i32) -> Result<i64> {
+    let request = requests::list_offsets(topic, [(index, EARLIEST)]);
+    let response: ListOffsetsResponse = cluster.ask(Some(leader), &list_offsets::API, &request)?;
+    let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let found = found.ok_or("the response lacks the partition")?;
+    check(found.error_code, &None).map(|()| found.offset)
 }
 
 /// A batch's records with their offsets.

@@ -3,7 +3,6 @@
 //! replication does.
 
 use std::collections::BTreeMap;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,9 +55,8 @@ impl OwnCluster {
     fn connect(&self, broker: i32) -> Result<BrokerClient> {
         let bootstrap = BootstrapServers::new("").with_client_id(mirror::CLIENT_ID);
         if broker == self.node.config.node_id {
-            let (near, far) = UnixStream::pair().map_err(unavailable)?;
-            self.node.shards.post(ShardId::FIRST, ShardQuery::Connect(far.into()));
-            return BrokerClient::within_process(near, &bootstrap.with_timeout(OWN_TIMEOUT));
+            let hand_over = |pipe| self.node.shards.post(ShardId::FIRST, ShardQuery::Connect(pipe));
+            return BrokerClient::within_process(&bootstrap.with_timeout(OWN_TIMEOUT), hand_over);
         }
         let image = self.image()?;
         let cluster = &self.node.config.cluster;

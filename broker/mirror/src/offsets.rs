@@ -92,9 +92,8 @@ impl OffsetCopier<'_> {
     /// Copies the offsets of the groups that `wanted` matches.
     pub fn run(mut self, wanted: &Regex) -> Result<OffsetsRound> {
         // This comes first. A coordinator that fails later makes its list fail.
-        if self.tasks.compares {
-            self.check_coordinators()?;
-        }
+        let lacks_offsets_topic = self.tasks.compares && !self.check_coordinators()?;
+        let mut has_groups = false;
         let mut here = BTreeMap::new();
         for broker in self.target.broker_ids()? {
             let listed = groups::list(self.target, broker)?;
@@ -103,6 +102,7 @@ impl OffsetCopier<'_> {
         let brokers = self.source.broker_ids().map_err(explain)?;
         for broker in &brokers {
             let mut listed = groups::list(self.source, *broker).map_err(explain)?;
+            has_groups |= !listed.is_empty();
             listed.retain(|group| wanted.is_match(&group.group_id));
             listed.sort_by_key(GroupKind::of);
             for of_kind in listed.chunk_by(|one, other| GroupKind::of(one) == GroupKind::of(other))
@@ -112,6 +112,10 @@ impl OffsetCopier<'_> {
                 }
             }
         }
+        // The first group may have created the topic just now.
+        if lacks_offsets_topic && has_groups && !self.check_coordinators()? {
+            self.note_unseen_coordinators("the source hides");
+        }
         // A narrow --groups spares the operator the daily warning, but proves nothing.
         let probes = self.tasks.compares || wanted.is_match(PROBE_GROUP);
         if let Some(broker) = brokers.first().filter(|_| probes) {
@@ -120,29 +124,33 @@ impl OffsetCopier<'_> {
         Ok(self.round)
     }
 
-    /// No broker lists a group whose coordinator is offline.
-    fn check_coordinators(&mut self) -> Result<()> {
-        let found = &mut self.round.differences;
+    /// No broker lists a group whose coordinator is offline. Returns false if the source says that
+    /// it has no topic for the offsets.
+    fn check_coordinators(&mut self) -> Result<bool> {
         match source::named_topic(self.source, OFFSETS_TOPIC) {
-            Ok(topic) => {
-                let mut partitions = topic.iter().flat_map(|topic| &topic.partitions);
-                if partitions.any(|partition| partition.leader_id < 0) {
-                    found.push(Difference::lasting(format!(
+            Ok(None) => return Ok(false),
+            Ok(Some(topic)) => {
+                if topic.partitions.iter().any(|partition| partition.leader_id < 0) {
+                    self.round.differences.push(Difference::lasting(format!(
                         "some groups have no coordinator in the source, because a partition of \
                          {OFFSETS_TOPIC} has no leader there"
                     )));
                 }
             }
             Err(error) if error.kind == ErrorKind::NotAuthorized => {
-                let text = format!(
-                    "the login lacks Describe on the topic {OFFSETS_TOPIC}, so groups whose \
-                     coordinator is offline would go unnoticed"
-                );
-                found.push(Difference::lasting(text).of_all(DifferenceKind::HiddenGroups));
+                self.note_unseen_coordinators("the login lacks Describe on");
             }
             Err(error) => return Err(explain(error)),
         }
-        Ok(())
+        Ok(true)
+    }
+
+    fn note_unseen_coordinators(&mut self, why: &str) {
+        let text = format!(
+            "{why} the topic {OFFSETS_TOPIC}, so groups whose coordinator is offline would go \
+             unnoticed"
+        );
+        self.round.differences.push(Difference::lasting(text).of_all(DifferenceKind::HiddenGroups));
     }
 
     /// The source may hide groups, which ListGroups does without an error.

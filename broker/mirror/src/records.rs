@@ -47,6 +47,8 @@ pub struct ComparedRange {
     pub start: i64,
     /// The copy's end.
     pub end: i64,
+    /// The source's end, if the source sends no batch between the two.
+    pub silent_until: Option<i64>,
 }
 
 pub struct RecordComparison {
@@ -89,7 +91,10 @@ enum Overlap {
 
 impl ComparedRange {
     fn readers(&self, start: i64, isolation: Isolation) -> [LogReader; 2] {
-        [(); 2].map(|()| LogReader::new(&self.topic, self.index, start, isolation))
+        let mut readers =
+            [(); 2].map(|()| LogReader::new(&self.topic, self.index, start, isolation));
+        readers[Side::Source as usize].silent_end = self.silent_until.map(|until| self.end..until);
+        readers
     }
 }
 
@@ -265,8 +270,7 @@ fn overlap(
     // Compaction keeps these.
     let identity = |batch: &Batch<'_>| {
         let header = batch.header();
-        let kind = (header.is_control(), header.is_transactional());
-        (header.base_offset, header.last_offset_delta, header.producer_id, kind)
+        (header.base_offset, header.last_offset_delta, header.producer_id, header.is_control())
     };
     if identity(own) != identity(theirs) {
         return Ok(Overlap::Conflict(own.header().base_offset.max(theirs.header().base_offset)));
@@ -291,7 +295,10 @@ fn overlap(
     let have_same_offsets =
         own_records.iter().map(|it| it.0).eq(their_records.iter().map(|it| it.0));
     let first = own.header().base_offset.max(start);
-    Ok(if have_same_offsets { Overlap::Same } else { Overlap::OneSided(first) })
+    // Redpanda's compaction takes a committed batch out of its transaction. The second reading
+    // shows whether the other side has committed it too.
+    let are_alike = own.header().is_transactional() == theirs.header().is_transactional();
+    Ok(if have_same_offsets && are_alike { Overlap::Same } else { Overlap::OneSided(first) })
 }
 
 #[cfg(test)]

@@ -112,7 +112,7 @@ fn is_needed<T>(acl: &AclBinding, topics: &BTreeMap<String, T>) -> bool {
 /// The ACLs of the source that the mirror's applications need, and that are missing `here`.
 ///
 /// # Errors
-/// A side cannot be read, or only the source has an authorizer.
+/// A side cannot be read, only the source has an authorizer, or a denial would have no effect here.
 pub fn missing_acls(
     source: &mut impl Cluster,
     here: &mut impl Cluster,
@@ -124,6 +124,14 @@ pub fn missing_acls(
     let present = acls(here)?.ok_or_else(|| {
         Error::refused("this cluster has no authorizer, so it serves those whom the source refuses")
     })?;
+    let is_foreign = |acl: &&AclBinding| !acl.principal.starts_with("User:");
+    if let Some(acl) = wanted.iter().filter(is_foreign).find(|acl| acl.permission_type != ALLOW) {
+        return Err(Error::refused(format!(
+            "the source has a denial for {:.300}, but this cluster knows only users. Deny its \
+             members by name there instead",
+            acl.principal
+        )));
+    }
     wanted.retain(|acl| is_needed(acl, &status.topics) && !present.contains(acl));
     Ok(wanted.into_iter().collect())
 }

@@ -9,11 +9,10 @@ use ringlog_metadata::internal_topics::SCHEMAS_TOPIC;
 use ringlog_metadata::mirror::{Difference, DifferenceKind};
 use ringlog_registry::{RecordSkipReason, Registry, RegistryRecord};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::list_offsets::{self, EARLIEST, ListOffsetsResponse};
 use ringlog_wire::batch::{Codecs, Record};
 
 use crate::cluster::Cluster;
-use crate::log_reader::{Isolation, LogReader};
+use crate::log_reader::{self, Isolation, LogReader};
 use crate::source;
 
 /// A replay holds up to twice this many bytes.
@@ -65,7 +64,7 @@ impl SchemaReplay {
             return Ok(());
         };
         if self.position == 0 {
-            self.position = log_start(cluster, first.leader_id)?;
+            self.position = log_reader::log_start(cluster, first.leader_id, SCHEMAS_TOPIC, 0)?;
         }
         let mut reader = LogReader::new(SCHEMAS_TOPIC, 0, self.position, Isolation::Committed);
         let mut codecs = Codecs::default();
@@ -118,12 +117,25 @@ impl SchemaReplay {
     }
 
     /// The id up to which this cluster's registry should give out none, if this replay is the
-    /// source's, and if the `reserved` ones are too few.
+    /// source's, and if the `reserved` ones are too few. A source without schemas counts too,
+    /// because its registry may keep them where the mirror cannot look.
     pub fn ids_to_reserve(&self, reserved: i32) -> Option<i32> {
         let highest = self.registry.highest_id.0;
         // A source near the highest possible id must not leave this registry without any.
         let goal = highest.checked_add(ID_GAP).filter(|goal| *goal < i32::MAX - ID_GAP)?;
-        (highest > 0 && reserved < goal - ID_GAP / 2).then_some(goal)
+        (reserved < goal - ID_GAP / 2).then_some(goal)
+    }
+
+    /// The versions of this replay that the `other` one lacks under the same id, with that id.
+    pub fn versions_missing_in(&self, other: &SchemaReplay) -> Vec<String> {
+        let mut missing = Vec::new();
+        for (name, id) in self.registry.version_ids() {
+            let has_schema = other.registry.schema_with_id(id) == self.registry.schema_with_id(id);
+            if !has_schema || other.registry.id_of(name) != Some(id) {
+                missing.push(format!("{name} with the id {id}"));
+            }
+        }
+        missing
     }
 
     /// The versions of this replay, which is the source's, that are missing or wrong `here`.
@@ -144,12 +156,4 @@ impl SchemaReplay {
         }
         found
     }
-}
-
-fn log_start(cluster: &mut impl Cluster, leader: i32) -> Result<i64> {
-    let request = ringlog_client::requests::list_offsets(SCHEMAS_TOPIC, [(0, EARLIEST)]);
-    let response: ListOffsetsResponse = cluster.ask(Some(leader), &list_offsets::API, &request)?;
-    let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let found = found.ok_or("the response lacks the partition")?;
-    ringlog_client::check(found.error_code, &None).map(|()| found.offset)
 }

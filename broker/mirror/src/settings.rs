@@ -1,9 +1,10 @@
 //! Reads the settings of the source's topics, and gives them the form that has their meaning here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_client::{Admin, Error, ErrorKind, Result, check, requests};
 use ringlog_metadata::mirror::{self, FLUSH_SETTINGS, FOLLOWED_SETTINGS};
+use ringlog_metadata::topic_config::ConfigSource;
 use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse, RESOURCE_TOPIC};
 
 /// The most topics whose settings one request asks for.
@@ -16,8 +17,14 @@ const UNLIMITED: &str = "9223372036854775807";
 /// The settings of a source's topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SourceSettings {
-    /// The effective values that this cluster takes, and the names of those that are invalid here.
-    Known { values: BTreeMap<String, String>, invalid: Vec<&'static str> },
+    Known {
+        /// The effective values that this cluster takes.
+        values: BTreeMap<String, String>,
+        /// The names of those that the source's topic does not have as its own.
+        defaults: BTreeSet<String>,
+        /// The names of the values that are invalid here.
+        invalid: Vec<&'static str>,
+    },
     /// The source refuses to tell them.
     Unreadable(Error),
 }
@@ -37,10 +44,11 @@ pub(crate) fn read(
         {
             let settings = match check(result.error_code, &result.error_message) {
                 Ok(()) => {
-                    let pairs = result.configs.iter();
-                    translate(
-                        &pairs.filter_map(|it| Some((&*it.name, it.value.as_deref()?))).collect(),
-                    )
+                    let configs = result.configs.iter();
+                    let own =
+                        configs.clone().filter(|it| it.config_source <= ConfigSource::Topic as i8);
+                    let values = configs.filter_map(|it| Some((&*it.name, it.value.as_deref()?)));
+                    translate(&values.collect(), &own.map(|it| &*it.name).collect())
                 }
                 Err(error) if error.kind == ErrorKind::NotFound || error.is_transient() => continue,
                 Err(error) => SourceSettings::Unreadable(error),
@@ -51,7 +59,8 @@ pub(crate) fn read(
     Ok(found)
 }
 
-fn translate(of_source: &BTreeMap<&str, &str>) -> SourceSettings {
+/// `own` has the names of the values that are not known to be defaults.
+fn translate(of_source: &BTreeMap<&str, &str>, own: &BTreeSet<&str>) -> SourceSettings {
     let mut values = BTreeMap::new();
     let mut invalid = Vec::new();
     for name in FOLLOWED_SETTINGS.into_iter().chain(FLUSH_SETTINGS) {
@@ -62,9 +71,11 @@ fn translate(of_source: &BTreeMap<&str, &str>) -> SourceSettings {
                 value @ (None | Some(UNLIMITED)),
             ) => of_source.get(TIMESTAMP_DIFFERENCE).copied().or(value),
             ("flush.messages" | "flush.ms", Some(UNLIMITED)) => None,
-            // These two are Redpanda's ways to keep records and tombstones for ever.
+            // These are Redpanda's ways to turn a rule off.
             ("cleanup.policy", Some("none")) => Some(""),
-            ("delete.retention.ms", Some("-1")) => Some(UNLIMITED),
+            ("compression.type", Some("none")) => Some("producer"),
+            ("delete.retention.ms" | "segment.ms", Some("-1")) => Some(UNLIMITED),
+            ("min.cleanable.dirty.ratio", Some("-1")) => Some("0"),
             (_, value) => value,
         };
         match value {
@@ -79,7 +90,12 @@ fn translate(of_source: &BTreeMap<&str, &str>) -> SourceSettings {
     if invalid.contains(&"cleanup.policy") {
         values.retain(|name, _| !name.starts_with("retention."));
     }
-    SourceSettings::Known { values, invalid }
+    let is_own = |name: &str| {
+        let is_limit = name.starts_with("message.timestamp.") && name.ends_with(".max.ms");
+        own.contains(name) || (is_limit && own.contains(TIMESTAMP_DIFFERENCE))
+    };
+    let defaults = values.keys().filter(|name| !is_own(name)).cloned().collect();
+    SourceSettings::Known { values, defaults, invalid }
 }
 
 #[cfg(test)]
@@ -91,7 +107,7 @@ mod tests {
         const BEFORE: &str = "message.timestamp.before.max.ms";
         const AFTER: &str = "message.timestamp.after.max.ms";
         type Pairs = &'static [(&'static str, &'static str)];
-        let cases: [(Pairs, Pairs, &[&str]); 7] = [
+        let cases: [(Pairs, Pairs, &[&str]); 8] = [
             (&[(TIMESTAMP_DIFFERENCE, UNLIMITED)], &[(AFTER, UNLIMITED), (BEFORE, UNLIMITED)], &[]),
             (
                 &[(TIMESTAMP_DIFFERENCE, "5"), (BEFORE, UNLIMITED), (AFTER, "7")],
@@ -102,13 +118,21 @@ mod tests {
             (&[("flush.messages", "1"), ("flush.ms", UNLIMITED)], &[("flush.messages", "1")], &[]),
             (&[("cleanup.policy", "none")], &[("cleanup.policy", "")], &[]),
             (&[("delete.retention.ms", "-1")], &[("delete.retention.ms", UNLIMITED)], &[]),
+            (
+                &[("compression.type", "none"), ("segment.ms", "-1")],
+                &[("compression.type", "producer"), ("segment.ms", UNLIMITED)],
+                &[],
+            ),
             (&[("cleanup.policy", "archive"), ("retention.ms", "7")], &[], &["cleanup.policy"]),
         ];
         for (of_source, values, invalid) in cases {
             let values =
                 values.iter().map(|(name, it)| (name.to_string(), it.to_string())).collect();
-            let expected = SourceSettings::Known { values, invalid: invalid.to_vec() };
-            assert_eq!(translate(&of_source.iter().copied().collect()), expected, "{of_source:?}");
+            let defaults = BTreeSet::new();
+            let expected = SourceSettings::Known { values, defaults, invalid: invalid.to_vec() };
+            let own = of_source.iter().map(|(name, _)| *name).collect();
+            let found = translate(&of_source.iter().copied().collect(), &own);
+            assert_eq!(found, expected, "{of_source:?}");
         }
     }
 }

@@ -26,8 +26,17 @@ const RESPONSE_BYTES_MAX: u32 = 32 << 20;
 const RESPONSE_ELEMENTS_MAX: usize = 1_600_000;
 /// Older versions of Metadata cannot forbid the creation of the topics that they name.
 const METADATA: Api = Api { min: 4, ..metadata::API };
-/// Kafka's tiered storage keeps its state in this topic, which it does not mark as internal.
-const REMOTE_LOG_METADATA_TOPIC: &str = "__remote_log_metadata";
+/// The topics in which a cluster keeps its own state, and which it does not mark as internal. They
+/// are those of Kafka's tiered storage, of Redpanda, of Amazon MSK and of Confluent.
+const BOOKKEEPING_TOPICS: [&str; 7] = [
+    SCHEMAS_TOPIC,
+    "__remote_log_metadata",
+    "_redpanda.audit_log",
+    "_redpanda.transform_logs",
+    "__amazon_msk_canary",
+    "__amazon_msk_canary_state",
+    "__consumer_timestamps",
+];
 /// The most bytes of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
@@ -43,6 +52,11 @@ pub fn pattern(text: &str) -> Result<Regex> {
     whole.map_err(|_| {
         Error::invalid(format!("{text:?} is no regular expression, such as 'orders.*'"))
     })
+}
+
+/// Whether a mirror leaves this topic out, although its pattern may match the name.
+pub fn is_bookkeeping(topic: &str) -> bool {
+    BOOKKEEPING_TOPICS.contains(&topic)
 }
 
 /// Reads the TLS and the login in a mirror's file of `--source-config`, if it has one.
@@ -105,9 +119,7 @@ pub(crate) fn topics(source: &mut Admin, is_wanted: impl Fn(&str) -> bool) -> Re
     for mut topic in response.topics {
         let name = topic.name.unwrap_or_default();
         let is_valid = names::check_topic_name(&name).is_ok();
-        let is_internal = topic.is_internal
-            || names::is_internal(&name)
-            || matches!(&*name, SCHEMAS_TOPIC | REMOTE_LOG_METADATA_TOPIC);
+        let is_internal = topic.is_internal || names::is_internal(&name);
         if !is_valid || is_internal || !is_wanted(&name) {
             continue;
         }
@@ -120,7 +132,7 @@ pub(crate) fn topics(source: &mut Admin, is_wanted: impl Fn(&str) -> bool) -> Re
         let epochs = topic.partitions.iter().map(|partition| partition.leader_epoch).collect();
         let leaders = topic.partitions.iter().map(|partition| partition.leader_id).collect();
         found.leaders.insert(name.clone(), leaders);
-        found.topics.insert(name.clone(), TopicOfSource { name, id, epochs, settings: None });
+        found.topics.insert(name.clone(), TopicOfSource { name, id, epochs, ..Default::default() });
     }
     Ok(found)
 }

@@ -18,6 +18,8 @@ pub struct MirrorStatus {
     pub topics: BTreeMap<String, TopicStatus>,
     /// The report of its agent, if one has ended a round.
     pub agent: Option<AgentReport>,
+    /// This cluster's defaults for the settings that are copied.
+    pub defaults: BTreeMap<String, String>,
 }
 
 /// A mirror topic and how far it has come.
@@ -192,11 +194,12 @@ fn summarize(report: Option<&PartitionReport>) -> Summary {
 impl MirrorStatus {
     /// The status according to one broker.
     pub fn new(name: String, report: BrokerReport) -> MirrorStatus {
-        let BrokerReport { mirror, topics, partitions, agent } = report;
+        let BrokerReport { mirror, topics, partitions, agent, defaults } = report;
         let topics = topics.into_iter().map(|(name, entry)| {
             (name, TopicStatus { partitions: vec![None; entry.epochs.len()], entry })
         });
-        let mut status = MirrorStatus { name, mirror, topics: topics.collect(), agent: None };
+        let mut status =
+            MirrorStatus { name, mirror, topics: topics.collect(), agent: None, defaults };
         status.add(partitions, agent);
         status
     }

@@ -7,16 +7,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{JoinHandle, Thread};
 use std::time::Duration;
 
-use ringlog_client::now;
 use ringlog_config::Config;
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::mirror::{Mirror, TopicPhase};
 use ringlog_metrics::ShardQuery;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_shard::ShardSender;
+use ringlog_shard::blocking::{Thread, now, park, sleep};
 
 use crate::agent::Agent;
 use crate::node::{Node, OwnCluster};
@@ -24,6 +23,8 @@ use crate::{cluster, plan};
 
 /// How often the supervising thread looks at the metadata while the cluster has a mirror.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Without a mirror, a change of settings wakes the thread.
+const IDLE_INTERVAL: Duration = Duration::from_hours(24);
 /// The least pause between two rounds of an agent.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// After a long round, the agent pauses this many times as long. So a large source is not kept
@@ -49,7 +50,7 @@ impl Drop for Stopper {
 pub struct Agents(Stopper);
 
 impl Agents {
-    /// Starts the supervising thread. Returns `None` in a simulation, whose stories play the agent.
+    /// Starts the supervising thread.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -57,13 +58,13 @@ impl Agents {
         config: Config,
         status: Arc<SharedStatus>,
         shards: ShardSender<ShardQuery>,
-    ) -> io::Result<Option<Agents>> {
+    ) -> io::Result<Agents> {
         let own = OwnCluster::new(Arc::new(Node { config, status, shards }));
         let must_stop = Arc::<AtomicBool>::default();
         let mut supervisor =
             Supervisor { own, running: BTreeMap::new(), must_stop: Arc::clone(&must_stop) };
-        let thread = ringlog_shard::threads::client("ringlog-mirrors", move || supervisor.run())?;
-        Ok(thread.map(|thread| Agents(Stopper { must_stop, thread })))
+        let thread = Thread::spawn("ringlog-mirrors", move || supervisor.run())?;
+        Ok(Agents(Stopper { must_stop, thread }))
     }
 
     /// The thread to unpark when settings have changed.
@@ -74,7 +75,6 @@ impl Agents {
 
 struct RunningAgent {
     stopper: Stopper,
-    handle: JoinHandle<()>,
     /// What the metadata had when the agent was last woken.
     seen: (Mirror, usize),
 }
@@ -90,7 +90,7 @@ impl Supervisor {
     fn run(&mut self) {
         while !self.must_stop.load(Ordering::Relaxed) {
             let Some(image) = self.own.node.image() else {
-                std::thread::park_timeout(CHECK_INTERVAL);
+                park(CHECK_INTERVAL);
                 continue;
             };
             let mut mirrors = image.mirrors();
@@ -108,18 +108,15 @@ impl Supervisor {
             }
             self.supervise(&image, mirrors);
             drop(image);
-            if has_mirrors {
-                std::thread::park_timeout(CHECK_INTERVAL);
-            } else {
-                std::thread::park();
-            }
+            park(if has_mirrors { CHECK_INTERVAL } else { IDLE_INTERVAL });
         }
     }
 
     /// Makes exactly these mirrors have an agent here.
     fn supervise(&mut self, image: &MetadataImage, mirrors: BTreeMap<String, Mirror>) {
-        self.running
-            .retain(|name, agent| mirrors.contains_key(name) && !agent.handle.is_finished());
+        self.running.retain(|name, agent| {
+            mirrors.contains_key(name) && !agent.stopper.thread.is_finished()
+        });
         self.own
             .node
             .status
@@ -154,10 +151,10 @@ impl Supervisor {
             let must_stop = Arc::clone(&must_stop);
             move || run_agent(&node, &name, &must_stop)
         };
-        match std::thread::Builder::new().name("ringlog-mirror".into()).spawn(work) {
-            Ok(handle) => {
-                let stopper = Stopper { must_stop, thread: handle.thread().clone() };
-                self.running.insert(name.into(), RunningAgent { stopper, handle, seen });
+        match Thread::spawn("ringlog-mirror", work) {
+            Ok(thread) => {
+                let stopper = Stopper { must_stop, thread };
+                self.running.insert(name.into(), RunningAgent { stopper, seen });
             }
             Err(error) => {
                 tracing::warn!(mirror = name, %error, "a mirror's thread cannot be started")
@@ -188,7 +185,7 @@ fn run_agent(node: &Arc<Node>, name: &str, must_stop: &AtomicBool) {
             Ok(report) => report,
             Err(panic) => {
                 node.status.lock().internal_errors.add_request(now(), "mirror", &panic);
-                return std::thread::sleep(ROUND_PAUSE_MAX);
+                return sleep(ROUND_PAUSE_MAX);
             }
         };
         // A promotion waits while applications are down, and a failure may have been a timeout.
@@ -203,6 +200,6 @@ fn run_agent(node: &Arc<Node>, name: &str, must_stop: &AtomicBool) {
             status.mirrors.agents.insert(name.into(), Arc::new(report));
         }
         drop(status);
-        std::thread::park_timeout(pause);
+        park(pause);
     }
 }

@@ -88,6 +88,30 @@ impl TopicFollower {
         Ok(differences)
     }
 
+    /// Tells the controller which settings are only defaults, where just that has changed. This is
+    /// no difference, and matters only after a promotion.
+    pub fn save_defaults(
+        &mut self,
+        own: &mut OwnCluster,
+        status: &MirrorStatus,
+        found: &SourceTopics,
+    ) -> Result<()> {
+        for (name, topic) in status.topics.iter().filter(|(_, topic)| topic.phase().copies()) {
+            let (Some(source), Some(settings)) = (found.topics.get(name), self.settings.get(name))
+            else {
+                continue;
+            };
+            let mut source = source.clone();
+            take_settings(&mut source, settings);
+            let has_changed =
+                source.settings.is_some() && source.defaults != topic.entry.state.defaults;
+            if has_changed && plan::is_same_topic(topic, &source) {
+                self.tell_controller(own, &status.name, &found.cluster_id, source)?;
+            }
+        }
+        Ok(())
+    }
+
     fn follow_topic(
         &mut self,
         own: &mut OwnCluster,
@@ -170,8 +194,9 @@ fn take_settings(topic: &mut TopicOfSource, settings: &SourceSettings) -> Option
                  compacts nothing, and keeps its records for ever after its promotion"
             )
         }
-        SourceSettings::Known { values, invalid } => {
+        SourceSettings::Known { values, defaults, invalid } => {
             topic.settings = Some(values.clone());
+            topic.defaults.clone_from(defaults);
             if invalid.is_empty() {
                 return None;
             }

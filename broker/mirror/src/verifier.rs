@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ringlog_client::{Admin, Error, ErrorKind, Result, counted, now};
+use ringlog_client::{Admin, Error, ErrorKind, Result, counted, now, sleep};
 use ringlog_metadata::mirror::{
     Difference, DifferenceKind, Divergence, MirrorChange, PartitionReport,
 };
@@ -170,6 +170,15 @@ impl RecordVerifier {
                 Verdict::Unreadable { error, at: now(), failures }
             }
         };
+        if let Verdict::Different(how) = &verdict {
+            let partition = format!("{}-{}", report.topic, report.partition);
+            tracing::error!(
+                mirror = report.mirror,
+                partition,
+                how,
+                "a copy has other records than its source"
+            );
+        }
         self.verdicts.insert(id, (attachment_of(report), verdict));
         true
     }
@@ -234,6 +243,7 @@ impl Clusters<'_> {
             index: report.partition,
             start: source_start.map_or(report.start, |start| report.start.max(*start)),
             end: report.end,
+            silent_until: report.source_end.filter(|_| report.is_source_silent),
         }
     }
 
@@ -260,7 +270,7 @@ impl Clusters<'_> {
                 Step::Fetch(Side::Source, reader) => {
                     if let Some(until) = paused_until.filter(|_| self.status.mirror.rate.is_some())
                     {
-                        std::thread::sleep(until.min(deadline).saturating_duration_since(now()));
+                        sleep(until.min(deadline).saturating_duration_since(now()));
                         if until > deadline {
                             return Ok(None);
                         }

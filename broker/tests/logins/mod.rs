@@ -1,6 +1,7 @@
 //! SASL logins, SCRAM users and delegation tokens. This file has what the tests share.
 
 mod machine;
+mod mirror;
 mod processes;
 mod registry;
 mod settings;

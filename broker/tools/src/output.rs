@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 
 use ringlog_client::{Error, ErrorKind, Result};
+use ringlog_shard::blocking::print_line;
 use serde::Serialize;
 
 /// The first failure of a write to standard output.
@@ -33,13 +34,13 @@ pub fn report(error: &Error) -> ExitCode {
 
 /// Prints one line on standard error.
 pub fn warn(text: &str) {
-    let _ = writeln!(std::io::stderr(), "ringlog: {}", printable(text));
+    let _ = print_line(io::stderr(), &format!("ringlog: {}", printable(text)));
 }
 
 /// Prints a line of a command's result. After a failure the command goes on, because it may be in
 /// the middle of a change. [`finish`] reports the failure.
 pub fn say(text: &str) {
-    note_failure(writeln!(io::stdout(), "{text}"));
+    note_failure(print_line(io::stdout(), text));
 }
 
 /// A reader that has seen enough (`| head`) is no failure.

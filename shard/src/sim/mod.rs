@@ -1,10 +1,11 @@
 //! Machines, their disks and the network between them, simulated in one thread from one seed.
 //!
 //! Code inside [`Machine::execute`] runs as a process of that machine. Its calls into this crate
-//! ([`crate::run`], [`crate::fs`], [`crate::threads`], and everything a [`crate::Reactor`] does) go
-//! to the simulation instead of the kernel. A shard's loop, connections, buffers and bus are the
-//! production code. Clients and fault injectors are `async` tasks ([`spawn`], [`sleep`],
-//! [`Stream`]).
+//! ([`crate::run`], [`crate::fs`], [`crate::threads`], [`crate::blocking`], and everything a
+//! [`crate::Reactor`] does) go to the simulation instead of the kernel. A shard's loop,
+//! connections, buffers and bus are the production code. Clients and fault injectors are `async`
+//! tasks ([`spawn`], [`sleep`], [`Stream`]), which may also run commands
+//! ([`Machine::run_blocking`]).
 //!
 //! Invariants:
 //! - Everything happens in an event of one queue, ordered by simulated time. Every delay and fault
@@ -23,6 +24,7 @@ mod ring;
 mod task;
 #[cfg(test)]
 mod tests;
+mod thread;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -39,6 +41,7 @@ pub(crate) use process::{Helper, background, start_shards};
 pub(crate) use ring::Ring;
 pub use ringlog_simulation::Random;
 pub use task::{Listener, Signal, Stream, sleep, spawn};
+pub(crate) use thread::{Unparker, block_on, park, resolve, spawn_thread};
 
 /// The true wall clock when a simulation begins: 2026-01-01, in milliseconds since 1970.
 const EPOCH_MS: i64 = 1_767_225_600_000;

@@ -142,10 +142,18 @@ pub fn set_lookup_delay(delay: Duration) {
 
 /// Simulates [`crate::net::look_up`].
 pub(crate) fn look_up(host: String, port: u16, done: impl FnOnce(Vec<SocketAddr>) + 'static) {
-    let found = with(|world| world.net.names.get(&host).map(|ip| SocketAddr::new(*ip, port)));
-    let latency =
-        with(|world| world.random.latency(2 * world.net.latency) + world.net.lookup_delay);
+    let (found, latency) = with(|world| answer_lookup(world, &host, port));
     super::process::execute_at(NOW.get() + latency, move || done(Vec::from_iter(found)));
+}
+
+/// The address of a host name, and how long its lookup takes.
+pub(super) fn answer_lookup(
+    world: &mut World,
+    host: &str,
+    port: u16,
+) -> (Option<SocketAddr>, Micros) {
+    let found = world.net.names.get(host).map(|ip| SocketAddr::new(*ip, port));
+    (found, world.random.latency(2 * world.net.latency) + world.net.lookup_delay)
 }
 
 /// The address of the executing machine.

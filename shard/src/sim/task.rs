@@ -10,14 +10,16 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::net::{CLIENT_IP, Reader, Socket};
+use super::net::{CLIENT_IP, Reader, Socket, own_ip};
 use super::{Micros, NOW, World, after, error, with};
 
 #[derive(Default)]
 pub(super) struct Tasks {
     /// The future of each task, main task first. `None` during a poll and after the task ends.
     futures: Vec<Option<Pin<Box<dyn Future<Output = ()>>>>>,
-    polled: usize,
+    pub(super) polled: usize,
+    /// The threads that were woken, and have not noticed it yet.
+    pub(super) unparked: BTreeSet<usize>,
 }
 
 impl Tasks {
@@ -28,10 +30,17 @@ impl Tasks {
 
 /// Starts a task. It is dropped when the simulation ends.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
+    add(task);
+}
+
+/// Like [`spawn`], and returns the task's number.
+pub(super) fn add(task: impl Future<Output = ()> + 'static) -> usize {
     with(|world| {
+        let number = world.tasks.futures.len();
         world.tasks.futures.push(Some(Box::pin(task)));
-        world.wake_task(world.tasks.futures.len() - 1, NOW.get());
-    });
+        world.wake_task(number, NOW.get());
+        number
+    })
 }
 
 impl World {
@@ -50,7 +59,10 @@ impl World {
 }
 
 /// Waits until `ready` returns something, or returns `None` after `timeout`.
-async fn wait<T>(timeout: Duration, mut ready: impl FnMut(&mut World) -> Option<T>) -> Option<T> {
+pub(super) async fn wait<T>(
+    timeout: Duration,
+    mut ready: impl FnMut(&mut World) -> Option<T>,
+) -> Option<T> {
     let deadline = after(timeout);
     let timer = with(|world| world.wake_task(world.tasks.polled, deadline));
     let poll = |_: &mut Context<'_>| match with(&mut ready) {
@@ -113,15 +125,16 @@ impl Listener {
     }
 }
 
-/// A task's TCP connection, from [`CLIENT_IP`] or to a [`Listener`], closed when dropped.
+/// A task's TCP connection, closed when dropped.
 #[derive(Debug)]
-pub struct Stream(Socket);
+pub struct Stream(pub(crate) Socket);
 
 impl Stream {
-    /// Starts to connect. Sending works at once, and [`Stream::receive`] reports a refusal.
+    /// Starts to connect from the executing machine, or else from [`CLIENT_IP`]. Sending works at
+    /// once, and [`Stream::receive`] reports a refusal.
     pub fn connect(to: SocketAddr) -> Stream {
         Stream(Socket(with(|world| {
-            let socket = world.open_socket(CLIENT_IP);
+            let socket = world.open_socket(own_ip().unwrap_or(CLIENT_IP));
             world.connect(socket, to);
             socket
         })))
@@ -137,17 +150,19 @@ impl Stream {
     /// # Errors
     /// The connection was refused, reset or closed by the peer, or `timeout` has passed.
     pub async fn receive(&self, timeout: Duration) -> io::Result<Vec<u8>> {
+        let bytes = self.read(usize::MAX, timeout).await?;
+        if bytes.is_empty() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(bytes) }
+    }
+
+    /// Waits for up to `bytes_max` bytes. There are none at the end of the stream.
+    pub(crate) async fn read(&self, bytes_max: usize, timeout: Duration) -> io::Result<Vec<u8>> {
         let socket = self.0.0;
         let ready = |world: &mut World| {
-            let read = world.read(socket, usize::MAX);
+            let read = world.read(socket, bytes_max);
             let reader = read.is_none().then_some(Reader::Task(world.tasks.polled));
             world.net.sockets[socket].reader = reader;
             read
         };
-        match wait(timeout, ready).await {
-            Some(Ok(bytes)) if bytes.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
-            Some(read) => read,
-            None => error(libc::ETIMEDOUT),
-        }
+        wait(timeout, ready).await.unwrap_or_else(|| error(libc::ETIMEDOUT))
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The login uses SaslHandshake and SaslAuthenticate in [`VERSION`], which Kafka has had since 2.2.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -65,8 +66,13 @@ pub struct SaslCredentials {
     mechanism: SaslMechanism,
     /// Empty for OAUTHBEARER.
     user: String,
-    /// The password, or the token of OAUTHBEARER.
+    /// Empty for OAUTHBEARER.
     secret: Secret,
+    /// The token of OAUTHBEARER. The connections that share it use its successor from their next
+    /// login on.
+    token: Mutex<Secret>,
+    /// The extensions of OAUTHBEARER as they are sent.
+    extensions: String,
     /// Whether `user` and `secret` are the id and the HMAC of a delegation token.
     is_delegation_token: bool,
     /// The last result of PBKDF2, which takes milliseconds. All brokers name the same salt.
@@ -93,12 +99,10 @@ impl SaslCredentials {
             value.ok_or(MissingOption { mechanism, name })
         };
         let is_true = |value: &Secret| value.expose().eq_ignore_ascii_case("true");
+        let user = option("username")?.expose();
         Ok(SaslCredentials {
-            mechanism,
-            user: option("username")?.expose().into(),
-            secret: option("password")?.clone(),
             is_delegation_token: option("tokenauth").is_ok_and(is_true),
-            salted: Mutex::default(),
+            ..SaslCredentials::of_password(mechanism, user, option("password")?.clone())
         })
     }
 
@@ -108,6 +112,8 @@ impl SaslCredentials {
             mechanism,
             user: user.into(),
             secret: password,
+            token: Mutex::default(),
+            extensions: String::new(),
             is_delegation_token: false,
             salted: Mutex::default(),
         }
@@ -115,7 +121,24 @@ impl SaslCredentials {
 
     /// Credentials for OAUTHBEARER.
     pub fn of_token(token: Secret) -> SaslCredentials {
-        SaslCredentials::of_password(SaslMechanism::OAuthBearer, "", token)
+        let blank = SaslCredentials::of_password(SaslMechanism::OAuthBearer, "", Secret::default());
+        SaslCredentials { token: Mutex::new(token), ..blank }
+    }
+
+    /// Adds the extensions that a login with OAUTHBEARER sends (KIP-342).
+    #[must_use]
+    pub fn with_extensions(self, extensions: &BTreeMap<String, String>) -> SaslCredentials {
+        let pairs = extensions.iter().map(|(name, value)| format!("{name}={value}\x01"));
+        SaslCredentials { extensions: pairs.collect(), ..self }
+    }
+
+    /// Gives all later logins with OAUTHBEARER another token.
+    pub fn replace_token(&self, token: Secret) {
+        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
+    }
+
+    fn bearer(&self) -> String {
+        format!("Bearer {}", self.token.lock().unwrap_or_else(PoisonError::into_inner).expose())
     }
 
     /// The name and the password, if these are the credentials of a SCRAM user.
@@ -127,11 +150,10 @@ impl SaslCredentials {
 
     /// The same login as the value of HTTP's `Authorization` header. A delegation token has none.
     pub fn http_authorization(&self) -> Option<Secret> {
-        let secret = self.secret.expose();
         let value = if self.mechanism == SaslMechanism::OAuthBearer {
-            format!("Bearer {secret}")
+            self.bearer()
         } else {
-            format!("Basic {}", STANDARD.encode(format!("{}:{secret}", self.user)))
+            format!("Basic {}", STANDARD.encode(format!("{}:{}", self.user, self.secret.expose())))
         };
         (!self.is_delegation_token).then(|| value.into())
     }
@@ -214,10 +236,12 @@ impl ClientLogin {
                 offered => LoginFailure::OtherMechanisms(offered.to_vec()),
             });
         }
-        let SaslCredentials { user, secret, .. } = &*self.credentials;
+        let SaslCredentials { user, secret, extensions, .. } = &*self.credentials;
         Ok(authenticate(match self.credentials.mechanism {
             SaslMechanism::Plain => format!("\0{user}\0{}", secret.expose()),
-            SaslMechanism::OAuthBearer => format!("n,,\x01auth=Bearer {}\x01\x01", secret.expose()),
+            SaslMechanism::OAuthBearer => {
+                format!("n,,\x01auth={}\x01{extensions}\x01", self.credentials.bearer())
+            }
             SaslMechanism::Scram(hash) => {
                 let user = user.replace('=', "=3D").replace(',', "=2C");
                 let is_token = self.credentials.is_delegation_token;
@@ -355,6 +379,22 @@ mod tests {
             assert!(response.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
             assert_eq!(tell(&mut login, signature).is_ok(), is_accepted, "{signature}");
         }
+    }
+
+    #[test]
+    fn a_login_sends_the_latest_token_with_the_extensions() {
+        let pairs = [("identityPoolId", "pool-1"), ("logicalCluster", "lkc-2")];
+        let extensions = pairs.map(|(name, value)| (name.into(), value.into())).into();
+        let credentials = SaslCredentials::of_token("old".into()).with_extensions(&extensions);
+        let credentials = Arc::new(credentials);
+        let (mut login, _) = ClientLogin::begin(&credentials, Nonce::default());
+        credentials.replace_token("new".into());
+        let step = login.advance(&body(&SaslHandshakeResponse::default()));
+        let Ok(ClientLoginStep::Call(_, request)) = step else { panic!("there is no message") };
+        assert_eq!(
+            SaslAuthenticateRequest::read(VERSION, &request).unwrap().auth_bytes,
+            b"n,,\x01auth=Bearer new\x01identityPoolId=pool-1\x01logicalCluster=lkc-2\x01\x01"
+        );
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::SecurityProtocol;
+use super::token::{TokenLogin, TokenSettingsError, TokenSource, URL as TOKEN_URL};
 use crate::sasl::jaas::{JaasError, LoginModule};
 use crate::sasl::login::{MissingOption, SaslCredentials};
 use crate::sasl::{SaslMechanism, Secret};
@@ -14,7 +15,6 @@ use crate::{properties, text};
 const PROTOCOL: &str = "security.protocol";
 const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
-const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
 /// Why a client's properties cannot be used. The message never quotes a secret.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +43,12 @@ pub enum ClientPropertiesError {
     /// The login module has no user or no password.
     #[error("{JAAS}: {0}")]
     Credentials(MissingOption),
+    /// The settings for a token are incomplete or malformed.
+    #[error(transparent)]
+    Token(#[from] TokenSettingsError),
+    /// There is no token, for this reason.
+    #[error("{0}")]
+    NoToken(Box<dyn std::error::Error + Send + Sync>),
     /// The token is not in a file.
     #[error(
         "{TOKEN_URL}: expected file:PATH. Fetch a token from your identity provider, and save it \
@@ -53,6 +59,8 @@ pub enum ClientPropertiesError {
     #[error("{TOKEN_URL}: {0}: {1}")]
     TokenFile(String, io::Error),
 }
+
+type CredentialsResult = Result<Arc<SaslCredentials>, ClientPropertiesError>;
 
 /// What a client's properties file says about reaching a secured listener.
 #[derive(Debug)]
@@ -73,6 +81,23 @@ impl ClientProperties {
         bytes: &[u8],
         read: impl Fn(&str) -> io::Result<Vec<u8>>,
     ) -> Result<ClientProperties, ClientPropertiesError> {
+        ClientProperties::parse_with_tokens(bytes, |login| {
+            let TokenSource::File(path) = &login.source else {
+                return Err(ClientPropertiesError::TokenUrl);
+            };
+            let credentials = SaslCredentials::of_token(read_token(path, read)?);
+            Ok(Arc::new(credentials.with_extensions(&login.extensions)))
+        })
+    }
+
+    /// Like [`ClientProperties::parse`], for a caller that gets its OAUTHBEARER tokens by itself.
+    ///
+    /// # Errors
+    /// As for [`ClientProperties::parse`], or `get_token` has failed.
+    pub fn parse_with_tokens(
+        bytes: &[u8],
+        get_token: impl FnOnce(TokenLogin) -> CredentialsResult,
+    ) -> Result<ClientProperties, ClientPropertiesError> {
         let mut settings = BTreeMap::new();
         for (line, pair) in properties::parse(bytes) {
             let (name, value) = pair.map_err(|why| ClientPropertiesError::Syntax(line, why))?;
@@ -82,7 +107,7 @@ impl ClientProperties {
         let protocol = SecurityProtocol::named(protocol).ok_or(ClientPropertiesError::Protocol)?;
         let mut file = ClientProperties { protocol, credentials: None, settings };
         if protocol.has_sasl() {
-            file.credentials = Some(Arc::new(file.read_credentials(read)?));
+            file.credentials = Some(file.read_credentials(get_token)?);
         }
         Ok(file)
     }
@@ -111,28 +136,41 @@ impl ClientProperties {
 
     fn read_credentials(
         &self,
-        read: impl Fn(&str) -> io::Result<Vec<u8>>,
-    ) -> Result<SaslCredentials, ClientPropertiesError> {
+        get_token: impl FnOnce(TokenLogin) -> CredentialsResult,
+    ) -> CredentialsResult {
         let mechanism = self.get(MECHANISM).and_then(|name| SaslMechanism::named(&name));
         let mechanism = mechanism.ok_or(ClientPropertiesError::Mechanism)?;
-        if mechanism != SaslMechanism::OAuthBearer {
-            let text = self.get(JAAS).ok_or(ClientPropertiesError::NoModule)?;
-            let module = LoginModule::parse(&text).map_err(ClientPropertiesError::Module)?;
-            return SaslCredentials::of_module(mechanism, &module)
-                .map_err(ClientPropertiesError::Credentials);
+        let module = self.get(JAAS).filter(|text| !text.is_empty());
+        let module = module.map(|text| LoginModule::parse(&text)).transpose();
+        let module = module.map_err(ClientPropertiesError::Module)?;
+        if mechanism == SaslMechanism::OAuthBearer {
+            let options = module.map(|module| module.options).unwrap_or_default();
+            return get_token(TokenLogin::new(&self.settings, &options)?);
         }
-        let url = self.get(TOKEN_URL).unwrap_or_default();
-        let path = url.strip_prefix("file://").or(url.strip_prefix("file:"));
-        let path = path.ok_or(ClientPropertiesError::TokenUrl)?;
-        let token = read(path).and_then(|bytes| text::read(&bytes[..]));
-        let token = token.map_err(|error| ClientPropertiesError::TokenFile(path.into(), error))?;
-        Ok(SaslCredentials::of_token(token.trim().into()))
+        let module = module.ok_or(ClientPropertiesError::NoModule)?;
+        let credentials = SaslCredentials::of_module(mechanism, &module);
+        credentials.map(Arc::new).map_err(ClientPropertiesError::Credentials)
     }
+}
+
+/// Has `read` read the token in the file at `path`.
+///
+/// # Errors
+/// The file cannot be read, or is no text.
+pub fn read_token(
+    path: &str,
+    read: impl Fn(&str) -> io::Result<Vec<u8>>,
+) -> Result<Secret, ClientPropertiesError> {
+    let token = read(path).and_then(|bytes| text::read(&bytes[..]));
+    let token = token.map_err(|error| ClientPropertiesError::TokenFile(path.into(), error))?;
+    Ok(token.trim().into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const OAUTH: &str = "sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url";
 
     fn parse(text: &str) -> Result<ClientProperties, ClientPropertiesError> {
         ClientProperties::parse(text.as_bytes(), |_| Err(io::ErrorKind::NotFound.into()))
@@ -156,6 +194,13 @@ mod tests {
             ("sasl.mechanism=PLAIN", JAAS),
             ("sasl.mechanism=PLAIN\nsasl.jaas.config=A required username=ann;", "password"),
             ("sasl.mechanism=OAUTHBEARER", TOKEN_URL),
+            (&*format!("{OAUTH}=https://a"), "clientId"),
+            (&*format!("{OAUTH}=https://a\n{JAAS}=A required clientId=b;"), "clientSecret"),
+            (&*format!("{OAUTH}=file:a\n{JAAS}=A required extension_auth=b;"), "extension_auth"),
+            (
+                &*format!("{OAUTH}=file:a\n{JAAS}=A required extension_b=\"\\u0001\";"),
+                "extension_b",
+            ),
         ] {
             let why = parse(&format!("security.protocol=SASL_SSL\n{settings}")).unwrap_err();
             assert!(why.to_string().contains(named), "{why}");

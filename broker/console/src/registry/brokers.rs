@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,10 +89,9 @@ impl BrokerConnections {
         let bootstrap =
             BootstrapServers::new("").with_timeout(TIMEOUT).with_client_id("ringlog-registry");
         if broker == self.node.config.node_id {
-            let (near, far) = UnixStream::pair().map_err(unavailable)?;
             let shards = self.node.shards.get().expect("the broker serves");
-            shards.post(ShardId::FIRST, ShardQuery::Connect(far.into()));
-            return BrokerClient::within_process(near, &bootstrap).map_err(explain);
+            let hand_over = |pipe| shards.post(ShardId::FIRST, ShardQuery::Connect(pipe));
+            return BrokerClient::within_process(&bootstrap, hand_over).map_err(explain);
         }
         let cluster = &self.node.config.cluster;
         let endpoint = image.brokers.get(&broker).and_then(|it| it.endpoint(&cluster.listener));

@@ -153,6 +153,7 @@ impl Controller {
                 self.protect_mirrors(Some(name), named, &existing, &mut next)?;
                 let is_known = |name: &str| topic_config::find(name).is_some();
                 self.check_topic(name, &without_inherited(&next, &existing, is_known))?;
+                self.forget_changed_defaults(name, &existing, &mut next);
                 next
             }
             RESOURCE_BROKER => {

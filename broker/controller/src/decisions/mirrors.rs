@@ -6,7 +6,7 @@
 //! - A mirror changes only topics that it has created, and only while their source has the same
 //!   cluster id and topic id.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use ringlog_metadata::broker_config::HIGHEST_SCHEMA_ID;
@@ -389,6 +389,7 @@ impl Controller {
             complete_at: self.complete_at(wall_ms, Some(&settings)),
             promoted_at: None,
             diverged: BTreeMap::new(),
+            defaults: defaults_of(source),
         };
         topic.configs.insert(TOPIC_SETTING.into(), mirror::encode(&state));
         self.records_of(&source.name, topic, records);
@@ -414,6 +415,8 @@ impl Controller {
             for name in FOLLOWED_SETTINGS.into_iter().chain(flushes) {
                 records.push(setting_record(&source.name, name, settings.get(name).cloned()));
             }
+            let state = MirrorTopic { defaults: defaults_of(source), ..state.clone() };
+            records.push(topic_record(&source.name, &state));
         }
         let present = self.image().topic_named(&source.name).map_or(0, |it| it.partitions.len());
         if source.epochs.len() > present {
@@ -468,6 +471,19 @@ impl Controller {
             return refuse(ErrorCode::InvalidConfig, "Promote a mirror topic before you tier it.");
         }
         Ok(())
+    }
+
+    /// A setting of a promoted topic that a client changes is no default of the source any more.
+    pub(super) fn forget_changed_defaults(
+        &self,
+        topic: &str,
+        existing: &Settings,
+        next: &mut Settings,
+    ) {
+        let Some(mut state) = self.image().mirror_topic(topic) else { return };
+        if state.defaults.extract_if(.., |name| existing.get(name) != next.get(name)).count() > 0 {
+            next.insert(TOPIC_SETTING.into(), mirror::encode(&state));
+        }
     }
 }
 
@@ -525,6 +541,13 @@ impl ExistingMirror<'_> {
         let topics = self.topics.iter().map(|(name, state)| topic_record(name, state));
         topics.chain([mirror_record(self.name, Some(&self.mirror))]).collect()
     }
+}
+
+/// The names of the followed settings that are only defaults in the source.
+fn defaults_of(source: &TopicOfSource) -> BTreeSet<String> {
+    let settings = source.settings.iter().flatten();
+    let followed = settings.filter(|(name, value)| mirror::is_followed(name, value));
+    followed.filter_map(|(name, _)| source.defaults.get(name)).cloned().collect()
 }
 
 fn with_options(mut mirror: Mirror, options: &MirrorOptions) -> Result<Mirror, MetadataError> {

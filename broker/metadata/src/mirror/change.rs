@@ -2,7 +2,7 @@
 //!
 //! Invariant: a change may arrive twice, or late. It then has no effect, or is refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +35,9 @@ pub struct TopicOfSource {
     /// The effective values of the [followed settings](super::FOLLOWED_SETTINGS), if they are
     /// known.
     pub settings: Option<BTreeMap<String, String>>,
+    /// The names of those settings that are only defaults of the source's brokers.
+    #[serde(default)]
+    pub defaults: BTreeSet<String>,
 }
 
 /// What all leaders of a mirror topic have reached. The fields are those of

@@ -11,6 +11,8 @@ pub enum DifferenceKind {
     Settings,
     /// The records of a topic that lie before the start of its copy.
     OldRecords,
+    /// The last offsets of a topic, for which the source sends no records.
+    LogEnd,
     /// A group's offsets.
     Group,
     /// A group's settings.
@@ -28,10 +30,11 @@ pub enum DifferenceKind {
 }
 
 impl DifferenceKind {
-    const EACH: [DifferenceKind; 10] = [
+    const EACH: [DifferenceKind; 11] = [
         Self::Topic,
         Self::Settings,
         Self::OldRecords,
+        Self::LogEnd,
         Self::Group,
         Self::GroupSettings,
         Self::HiddenGroups,
@@ -47,6 +50,7 @@ impl DifferenceKind {
             Self::Topic => ("topic", "topics"),
             Self::Settings => ("settings", "settings"),
             Self::OldRecords => ("old-records", "old-records"),
+            Self::LogEnd => ("log-end", "log-ends"),
             Self::Group => ("group", "groups"),
             Self::GroupSettings => ("group-settings", "group-settings"),
             Self::HiddenGroups => ("hidden-groups", "hidden-groups"),

@@ -17,7 +17,7 @@ mod change;
 mod difference;
 mod report;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use change::{ImportedCredential, MirrorChange, MirrorOptions, TopicOfSource, TopicProgress};
 pub use difference::{Difference, DifferenceKind};
@@ -196,6 +196,10 @@ pub struct MirrorTopic {
     /// the evidence, for example by compaction.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub diverged: BTreeMap<i32, Divergence>,
+    /// The names of the topic's settings that were only defaults of the source's brokers, and that
+    /// nobody has changed here.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub defaults: BTreeSet<String>,
 }
 
 impl MirrorTopic {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Difference, Divergence, FLUSH_SETTINGS, FOLLOWED_SETTINGS, Mirror, MirrorTopic};
-use crate::MetadataImage;
 use crate::image::RESOURCE_TOPIC;
+use crate::topic_config::ConfigSources;
 
 /// What the leader of a mirror's partition knows. It is up to a second old.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +41,10 @@ pub struct PartitionReport {
     /// Whether compaction in the source may have hidden a difference since that break.
     #[serde(default)]
     pub needs_comparison: bool,
+    /// Whether the source has long sent no batch between `end` and `source_end`. Redpanda uses
+    /// offsets for batches that it hides.
+    #[serde(default)]
+    pub is_source_silent: bool,
     /// Present if the leader has found another history in the source, until the metadata has that.
     #[serde(default)]
     pub unsaved_divergence: Option<Divergence>,
@@ -53,10 +57,10 @@ pub struct PartitionReport {
 }
 
 impl PartitionReport {
-    /// Whether the copy is at most a few seconds behind.
+    /// Whether the copy is at most a few seconds behind all that the source sends.
     pub fn has_caught_up(&self) -> bool {
         const LAG_MS_MAX: i64 = 10_000;
-        self.complete_at_ms.is_some() && self.lag_ms <= LAG_MS_MAX
+        self.is_source_silent || (self.complete_at_ms.is_some() && self.lag_ms <= LAG_MS_MAX)
     }
 
     /// How many offsets the copy lacks, as far as that is known.
@@ -111,23 +115,30 @@ pub struct BrokerReport {
     pub partitions: Vec<PartitionReport>,
     /// Present if the broker runs the mirror's agent.
     pub agent: Option<AgentReport>,
+    /// The values that the broker gives a topic without its own, for the settings that are copied.
+    #[serde(default)]
+    pub defaults: BTreeMap<String, String>,
 }
 
 impl BrokerReport {
     /// What the metadata says about the mirror `name`.
-    pub fn of_metadata(image: &MetadataImage, name: &str, mirror: Mirror) -> BrokerReport {
+    pub fn of_metadata(sources: ConfigSources<'_>, name: &str, mirror: Mirror) -> BrokerReport {
+        let image = sources.image;
+        let is_copied = |setting: &str| {
+            FOLLOWED_SETTINGS.contains(&setting) || FLUSH_SETTINGS.contains(&setting)
+        };
         let mut topics = BTreeMap::new();
         for (topic_name, state) in image.topics_of_mirror(name) {
             let Some(topic) = image.topic_named(&topic_name) else { continue };
             let own = image.configs_of(RESOURCE_TOPIC, &topic_name);
             let mut settings = own.map(|own| (**own).clone()).unwrap_or_default();
-            settings.retain(|setting, _| {
-                FOLLOWED_SETTINGS.contains(&&**setting) || FLUSH_SETTINGS.contains(&&**setting)
-            });
+            settings.retain(|setting, _| is_copied(setting));
             let epochs = topic.partitions.values().map(|it| it.leader_epoch).collect();
             let entry = TopicEntry { id: topic.id.to_string(), epochs, settings, state };
             topics.insert(topic_name, entry);
         }
-        BrokerReport { mirror, topics, partitions: Vec::new(), agent: None }
+        let defaults = sources.effective_all(None).into_iter().filter(|it| is_copied(it.name));
+        let defaults = defaults.map(|setting| (setting.name.into(), setting.value)).collect();
+        BrokerReport { mirror, topics, partitions: Vec::new(), agent: None, defaults }
     }
 }

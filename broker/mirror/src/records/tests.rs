@@ -121,7 +121,7 @@ impl Cluster for Log {
 /// The result in words, or an empty text if the logs have the same records.
 fn compare(mut logs: [Log; 2], start: i64) -> Result<String> {
     let end = logs[Side::Copy as usize].end();
-    let range = ComparedRange { topic: "t".into(), index: 0, start, end };
+    let range = ComparedRange { topic: "t".into(), index: 0, start, end, silent_until: None };
     let mut comparison = RecordComparison::new(range);
     loop {
         match comparison.step()? {
@@ -215,8 +215,13 @@ fn any_two_compactions_are_equal_until_a_latest_value_is_lost() {
 #[test]
 fn a_key_that_is_deleted_and_compacted_away_during_the_reading_is_no_difference() {
     let mut logs = [Log::of("b=1 a=1 b=2"), Log::of("_ a=1 b=2")];
-    let mut comparison =
-        RecordComparison::new(ComparedRange { topic: "t".into(), index: 0, start: 0, end: 3 });
+    let mut comparison = RecordComparison::new(ComparedRange {
+        topic: "t".into(),
+        index: 0,
+        start: 0,
+        end: 3,
+        silent_until: None,
+    });
     loop {
         let reads_keys = comparison.keys.is_some();
         match comparison.step().unwrap() {

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
-use std::thread::Thread;
 
 use ringlog_cluster::membership::handle::ClusterHandle;
 use ringlog_config::{Config, MirrorLogins};
@@ -25,6 +24,7 @@ use ringlog_net::connections::ConnectionQuotas;
 use ringlog_net::resolver::ListenerSecurity;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::catch_up::CatchUpWindows;
+use ringlog_shard::blocking::Thread;
 use ringlog_storage::producer::ProducerHistory;
 use ringlog_store::LocalReplica;
 

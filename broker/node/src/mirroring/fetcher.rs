@@ -28,6 +28,8 @@ use crate::context::Context;
 
 /// The versions that name topics. Sources before Kafka 3.1 have no others.
 static FETCH_BY_NAME: Api = Api { max: 12, ..fetch::API };
+/// The versions in which a leader cannot send its client to another replica (KIP-392).
+static FETCH_FROM_LEADER: Api = Api { max: 10, ..fetch::API };
 /// How long the source may hold a fetch that finds nothing. This is a consumer's default.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// How soon the fetcher looks again at whatever it waits for in this broker.
@@ -61,6 +63,9 @@ pub struct SourceFetcher {
     pub connection: SourceConnection,
     /// Whether the broker on this connection has named the source's cluster id.
     is_identified: bool,
+    /// Whether that broker has named another replica in place of the records. Only the leader knows
+    /// where the log ends, so the fetcher stays with it.
+    was_redirected: bool,
     /// The partitions that are routed here.
     members: BTreeSet<TopicPartition>,
     /// Those of them whose question may differ from what the session has.
@@ -91,6 +96,7 @@ impl SourceFetcher {
         SourceFetcher {
             connection: SourceConnection::new(),
             is_identified: false,
+            was_redirected: false,
             members: BTreeSet::new(),
             due: BTreeSet::new(),
             session: ReplicaFetchSession::default(),
@@ -199,7 +205,11 @@ impl SourceFetcher {
             self.due.clone_from(&self.members);
         }
         let has_ids = copied.topics.values().all(|topic| !topic.source_id.is_zero());
-        let api = if has_ids { &fetch::API } else { &FETCH_BY_NAME };
+        let api = match (self.was_redirected, has_ids) {
+            (true, _) => &FETCH_FROM_LEADER,
+            (false, true) => &fetch::API,
+            (false, false) => &FETCH_BY_NAME,
+        };
         let version = self.connection.link.version(api).unwrap_or_default();
 
         let mut changes = Vec::new();
@@ -361,6 +371,11 @@ impl SourceFetcher {
                 let topic_partition = TopicPartition { topic: own_id, index: answer.index };
                 let Some(position) = self.session.position(topic_partition) else { continue };
                 self.due.insert(topic_partition);
+                if answer.preferred_read_replica >= 0 && answer.records.is_empty() {
+                    self.was_redirected = true;
+                    self.is_session_outdated = true;
+                    continue;
+                }
                 bytes += answer.records.len();
                 let asked = (position.offset, self.asked_at);
                 let end = copied.fetched(cx, topic_partition, asked, &answer);
@@ -375,6 +390,11 @@ impl SourceFetcher {
             self.confirm_at = Some(now + CONFIRMATION_INTERVAL);
             for topic_partition in self.members.difference(&self.due) {
                 copied.confirm(cx, *topic_partition, self.asked_at);
+            }
+            for &topic_partition in self.members.iter().filter(|_| bytes == 0) {
+                if self.session.position(topic_partition).is_some() {
+                    copied.found_nothing(cx, topic_partition);
+                }
             }
         }
         Ok(bytes)

@@ -20,7 +20,7 @@ use ringlog_store::{
     ColdRead, LogMemory, LogMoveStep, LogState, PoolMemory, ReadPurpose, within_a_read,
 };
 use ringlog_wire::api::fetch::PartitionDataView;
-use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
+use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::context::{Context, LogStore, work};
@@ -218,7 +218,7 @@ impl CopiedPartitions {
         };
         match partition.log.read(from, from + 1, 1, true) {
             Ok(ReadPlan::Memory { slices, .. }) => {
-                copied.copier.own_batch(partition, first_header(&slices))
+                copied.copier.own_batch(partition, BatchHeader::parse_slices(&slices).ok())
             }
             // Retention has deleted the batch meanwhile.
             Ok(ReadPlan::Empty) | Err(ReadError::OutOfRange { .. }) => {
@@ -251,7 +251,9 @@ impl CopiedPartitions {
         copied.is_reading = false;
         match slices {
             Ok(slices) if slices.is_empty() => {}
-            Ok(slices) => copied.copier.own_batch(replica.partition(), first_header(slices)),
+            Ok(slices) => {
+                copied.copier.own_batch(replica.partition(), BatchHeader::parse_slices(slices).ok())
+            }
             Err(code) => self.fail(cx, replica.topic_partition(), unreadable(*code)),
         }
     }
@@ -324,6 +326,15 @@ impl CopiedPartitions {
         }
     }
 
+    /// Notes that the source has had room for a partition's next batch, and has sent none.
+    pub fn found_nothing(&mut self, cx: &Context<'_>, topic_partition: TopicPartition) {
+        if let Some(copied) = self.partitions.get_mut(&topic_partition)
+            && let Some(partition) = copied.leader(cx.logs)
+        {
+            copied.copier.found_nothing(partition, cx.reactor.steady_ms());
+        }
+    }
+
     /// Whether a partition's records below `offset` are committed, or no longer this leader's.
     pub fn has_committed(
         &self,
@@ -377,11 +388,6 @@ impl CopiedPartitions {
         let used = BTreeSet::from_iter(self.partitions.keys().map(|partition| partition.topic));
         self.topics.retain(|id, _| used.contains(id));
     }
-}
-
-fn first_header(slices: &[Slice]) -> Option<BatchHeader> {
-    let bytes = slices.iter().flat_map(|slice| slice.iter().copied());
-    BatchHeader::parse(&Vec::from_iter(bytes.take(HEADER_BYTES))).ok()
 }
 
 fn unreadable(code: ErrorCode) -> MirrorProblem {

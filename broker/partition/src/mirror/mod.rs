@@ -42,6 +42,8 @@ pub const TRUST_MS: i64 = 2000;
 /// A transient problem is reported once it has lasted this many milliseconds. That is longer than
 /// Kafka needs to replace a leader that has died.
 const PATIENCE_MS: i64 = 20_000;
+/// For how many milliseconds a source may send nothing before its end, as while it reads a bucket.
+const SILENCE_MS_MAX: i64 = 10_000;
 
 /// What the leader needs next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,8 +117,12 @@ pub struct PartitionCopier {
     needs_comparison: bool,
     /// A divergence that this leader has found, until the metadata has it.
     unsaved_divergence: Option<Divergence>,
-    /// The present problem, and when the problems began on the steady clock.
-    problem: Option<(MirrorProblem, i64)>,
+    /// Since when, on the steady clock, the source sends nothing although it ends after the copy.
+    silent_since_ms: Option<i64>,
+    problem: Option<MirrorProblem>,
+    /// When the problems began, on the steady clock. Only progress ends them, because a source can
+    /// show the last batch between any two failures of the next one.
+    failing_since_ms: Option<i64>,
 }
 
 /// What the copier works on.
@@ -148,7 +154,9 @@ impl PartitionCopier {
             has_resumed: false,
             needs_comparison: false,
             unsaved_divergence: None,
+            silent_since_ms: None,
             problem: None,
+            failing_since_ms: None,
         }
     }
 
@@ -203,6 +211,7 @@ impl PartitionCopier {
         self.doubt(partition);
         self.is_attached = false;
         self.goal = None;
+        self.silent_since_ms = None;
     }
 
     /// Why the partition `index` of this topic asks its source nothing, if it has diverged.
@@ -220,6 +229,7 @@ impl PartitionCopier {
             self.detach(partition);
             self.unsaved_divergence = None;
             self.problem = None;
+            self.failing_since_ms = None;
         }
     }
 
@@ -245,12 +255,21 @@ impl PartitionCopier {
     ) {
         self.detach(partition);
         self.unsaved_divergence = self.unsaved_divergence.or(problem.divergence());
-        self.problem = match self.problem.take() {
-            // A lost connection must not hide that the source has lost records.
-            Some(lasting) if !lasting.0.is_transient() && problem.is_transient() => Some(lasting),
-            Some((_, since_ms)) => Some((problem, since_ms)),
-            None => Some((problem, steady_ms)),
-        };
+        self.failing_since_ms.get_or_insert(steady_ms);
+        // A lost connection must not hide that the source has lost records.
+        let is_lasting = self.problem.as_ref().is_some_and(|present| !present.is_transient());
+        if !is_lasting || !problem.is_transient() {
+            self.problem = Some(problem);
+        }
+    }
+
+    /// Notes that the source has had room for the next batch, and has sent none.
+    pub fn found_nothing<M: ChunkAllocator>(&mut self, partition: &Partition<M>, steady_ms: i64) {
+        let is_asking = self.is_attached && matches!(self.step, CopyStep::Copying { .. });
+        if is_asking && self.source_end > Some(partition.log.end_offset()) {
+            self.silent_since_ms.get_or_insert(steady_ms);
+            self.failing_since_ms = None;
+        }
     }
 
     /// Takes the answer to [`Question::LogStart`].
@@ -311,7 +330,10 @@ impl PartitionCopier {
             return Err(MirrorProblem::Truncated);
         }
         self.answered_ms = target.now.steady_ms;
-        self.source_end = Some(answer.high_watermark.clamp(0, OFFSET_MAX));
+        let source_end = Some(answer.high_watermark.clamp(0, OFFSET_MAX));
+        if std::mem::replace(&mut self.source_end, source_end) != source_end {
+            self.silent_since_ms = None;
+        }
 
         let mut records = answer.records;
         let was_verifying = self.step == CopyStep::Verifying;
@@ -335,8 +357,12 @@ impl PartitionCopier {
         if end > self.previous_end {
             // Kafka reads its high watermark before the records, which may so lie beyond it.
             self.source_end = self.source_end.max(Some(end));
+            self.silent_since_ms = None;
         }
         self.check_source_end(target.partition)?;
+        if end > self.previous_end || self.source_end == Some(end) {
+            self.failing_since_ms = None;
+        }
         self.is_just_verified = was_verifying && end == self.previous_end;
         // A start after the offset that was just served cannot be true.
         if answer.log_start_offset <= offset {
@@ -503,10 +529,9 @@ impl PartitionCopier {
                 return Err(MirrorProblem::MissedMarkers);
             }
             // During a break, the source may have had a shorter `delete.retention.ms`.
-            if is_late || self.has_resumed {
-                self.needs_comparison = true;
-                self.note_break(target.now);
-            }
+            self.needs_comparison |= is_late || self.has_resumed;
+            // It may also have one now that the agent has not seen, so no promotion trusts a gap.
+            self.note_break(target.now);
         }
         Ok(())
     }
@@ -564,9 +589,9 @@ impl PartitionCopier {
         if !target.topic.phase.copies() && partition.requested_truncation().is_none() {
             partition.set_behind_source(false);
             let result = partition.abort_copied_transactions(target.now.wall, memory, &mut aborted);
-            let problem = result.err().map(|error| MirrorProblem::NotStored(error.to_string()));
-            let since_ms = self.problem.as_ref().map_or(target.now.steady_ms, |(_, since)| *since);
-            self.problem = problem.map(|problem| (problem, since_ms));
+            self.problem = result.err().map(|error| MirrorProblem::NotStored(error.to_string()));
+            let since_ms = self.failing_since_ms.unwrap_or(target.now.steady_ms);
+            self.failing_since_ms = self.problem.is_some().then_some(since_ms);
         }
         aborted
     }
@@ -582,8 +607,8 @@ impl PartitionCopier {
         if let Some(divergence) = self.divergence(topic, index) {
             return Some(MirrorProblem::of_divergence(divergence));
         }
-        let (problem, since_ms) = self.problem.as_ref()?;
-        (!problem.is_transient() || steady_ms - since_ms >= PATIENCE_MS).then(|| problem.clone())
+        let has_lasted = steady_ms - self.failing_since_ms? >= PATIENCE_MS;
+        self.problem.clone().filter(|problem| has_lasted || !problem.is_transient())
     }
 
     /// Describes the copy.
@@ -613,6 +638,9 @@ impl PartitionCopier {
                 && partition.is_confirmed_by_all(log.log_start_offset()),
             unbroken_since_ms: self.unbroken_since_ms,
             needs_comparison: self.needs_comparison,
+            is_source_silent: self
+                .silent_since_ms
+                .is_some_and(|since_ms| self.answered_ms - since_ms >= SILENCE_MS_MAX),
             unsaved_divergence: self.unsaved_divergence,
             open_transactions,
             is_sealed: !topic.phase.copies()

@@ -10,8 +10,8 @@
 use ringlog_ids::WallTime;
 use ringlog_metadata::mirror::EPOCH_GAP_MIN;
 use ringlog_storage::transaction::TxnMarker;
-use ringlog_storage::{AppendError, AppendInfo, ChunkAllocator};
-use ringlog_wire::batch::BatchHeader;
+use ringlog_storage::{AppendError, AppendInfo, ChunkAllocator, ReadPlan};
+use ringlog_wire::batch::{BatchHeader, TimestampType};
 use ringlog_wire::error::ErrorCode;
 
 use super::{Partition, RoleState};
@@ -66,7 +66,22 @@ impl<M: ChunkAllocator> Partition<M> {
     /// Whether a batch that looks like a retry only shares its producer id and its sequence with
     /// a copied batch. A real retry has the same timestamp too.
     pub(super) fn is_false_duplicate(&self, header: &BatchHeader, original: &AppendInfo) -> bool {
-        original.base_offset < self.copied_end && original.log_append_time != header.max_timestamp
+        original.base_offset < self.copied_end
+            && original.log_append_time != header.max_timestamp
+            && !self.has_stamped_copy(header, original.base_offset)
+    }
+
+    /// Whether the batch at `offset` is this one, with the time at which the source appended it.
+    /// That time replaces only the highest timestamp. A batch that has left the memory is not read,
+    /// because its producer can write it again.
+    fn has_stamped_copy(&self, header: &BatchHeader, offset: i64) -> bool {
+        let Ok(ReadPlan::Memory { slices, .. }) = self.log.read(offset, offset + 1, 1, true) else {
+            return false;
+        };
+        BatchHeader::parse_slices(&slices).is_ok_and(|stored| {
+            stored.timestamp_type() == TimestampType::LogAppendTime
+                && stored.base_timestamp == header.base_timestamp
+        })
     }
 
     /// Whether a coordinator's marker for this producer counts as written, although the log takes

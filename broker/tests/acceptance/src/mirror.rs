@@ -4,6 +4,7 @@
 //! the source would be refused, and fail the suite.
 
 mod faults;
+mod installation;
 mod link;
 mod releases;
 mod source;
@@ -15,7 +16,7 @@ use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::process::{self, Subprocess};
 use ringlog_testkit::workspace::Workspace;
-use ringlog_testkit::{Failure, eventually};
+use ringlog_testkit::{Failure, TemporaryFolder, eventually};
 use serde_json::Value;
 
 use self::source::Source;
@@ -31,7 +32,7 @@ const PROMOTE: &str = "mirror promote old --yes --leave-out acls";
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Parts to run
-    #[arg(long, value_delimiter = ',', default_value = "releases,faults,speed,link")]
+    #[arg(long, value_delimiter = ',', default_value = "releases,installation,faults,speed,link")]
     parts: Vec<Part>,
     /// The releases of Apache Kafka in the part releases. Those before 3.0 run on ZooKeeper
     #[arg(long, value_delimiter = ',', default_value = "2.8.2,3.9.2,4.4.0")]
@@ -45,6 +46,8 @@ pub struct Arguments {
 enum Part {
     /// Compare the records, and move a running application, for each release of Kafka
     Releases,
+    /// Move users, rights, schemas, a share group and Kafka Streams, and go back with MirrorMaker
+    Installation,
     /// The source elects, is truncated and disappears, and our nodes are killed during promotions
     Faults,
     /// CPU time and rate beside MirrorMaker 2, the lag, and the cluster's own clients
@@ -60,7 +63,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     for release in arguments.releases.iter().filter(|_| has(Part::Releases)) {
         Kafka::fetch_version(workspace, release)?;
     }
-    if has(Part::Speed) {
+    if has(Part::Speed) || has(Part::Installation) {
         Kafka::fetch_mirror_maker(workspace)?;
     }
     if has(Part::Link) {
@@ -75,6 +78,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
                     releases::run(tools, release, &mut promises)?;
                 }
             }
+            Part::Installation => installation::run(tools, &mut promises)?,
             Part::Faults => faults::run(tools, &mut promises)?,
             Part::Speed => speed::run(tools, arguments.rounds, &mut promises)?,
             Part::Link => link::run(tools, &mut promises)?,
@@ -138,6 +142,28 @@ impl<'a> Tools<'a> {
             let copied = source::admin(target)?.end_offsets(&names)?;
             require(copied == ends, format!("the copy ends at {copied:?}, and not at {ends:?}"))
         })
+    }
+
+    /// Starts MirrorMaker 2 with the settings of a `guide`, the addresses of Kafka and of Ringlog,
+    /// and `more` settings.
+    fn start_mirror_maker(
+        &self,
+        guide: &str,
+        [kafka, ringlog]: [&str; 2],
+        more: &str,
+        folder: &TemporaryFolder,
+    ) -> Result<Subprocess, Failure> {
+        let guide = std::fs::read_to_string(self.workspace.root().join(guide))?;
+        let settings = format!(
+            "{guide}\nkafka.bootstrap.servers={kafka}\nringlog.bootstrap.servers={ringlog}\n{more}"
+        );
+        let line = format!(
+            "java -Xms1g -Xmx2g -Dorg.slf4j.simpleLogger.defaultLogLevel=warn -cp {} \
+             org.apache.kafka.connect.mirror.MirrorMaker {}",
+            Kafka::fetch_mirror_maker(self.workspace)?.class_path(),
+            folder.write("mirror-maker.properties", settings).display()
+        );
+        Subprocess::start("mirror-maker", &words(&line), folder.path())
     }
 
     fn shop_words(&self, action: &str, at: &str, more: &str) -> Vec<String> {

@@ -29,6 +29,8 @@ public final class Shop {
             case "produce" -> produce(arguments[2], Integer.parseInt(arguments[3]));
             case "consume" -> consume(arguments[2], arguments[3]);
             case "leave-open" -> leaveOpen(arguments[2]);
+            case "warehouse" -> new Warehouse(bootstrap, arguments[2])
+                .run(Integer.parseInt(arguments[3]), Integer.parseInt(arguments[4]));
             default -> throw new IllegalArgumentException(arguments[0]);
         }
     }

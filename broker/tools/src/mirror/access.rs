@@ -24,12 +24,18 @@ use crate::quota;
 const USERS_PER_REQUEST_MAX: usize = 250;
 
 #[derive(Args, Clone, Debug)]
-pub(super) struct CopyArgs {
+pub(super) struct SourceArgs {
     /// The mirror's name
     pub name: String,
     /// The file with the login for the source on this machine [default: the mirror's]
     #[arg(long, value_name = "FILE")]
     source_config: Option<String>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(super) struct CopyArgs {
+    #[command(flatten)]
+    pub source: SourceArgs,
     /// Do not ask
     #[arg(long)]
     pub yes: bool,
@@ -44,8 +50,8 @@ struct MissingAccess {
     credentials: Vec<ImportedCredential>,
 }
 
-impl CopyArgs {
-    pub fn connect_to_source(&self, status: &MirrorStatus) -> Result<Admin> {
+impl SourceArgs {
+    pub fn connect(&self, status: &MirrorStatus) -> Result<Admin> {
         let mut mirror = status.mirror.clone();
         mirror.source_config = self.source_config.clone().or(mirror.source_config);
         // The file's own addresses keep the cluster from sending this user's login elsewhere.
@@ -57,8 +63,8 @@ impl CopyArgs {
 }
 
 pub(super) fn copy_acls(admin: &mut Admin, args: &CopyArgs) -> Result<()> {
-    let status = cluster::status(admin, &args.name)?;
-    let acls = rights::missing_acls(&mut args.connect_to_source(&status)?, admin, &status)?;
+    let status = cluster::status(admin, &args.source.name)?;
+    let acls = rights::missing_acls(&mut args.source.connect(&status)?, admin, &status)?;
     if acls.is_empty() {
         say("This cluster has all ACLs that concern the mirror.");
         return Ok(());
@@ -71,8 +77,8 @@ pub(super) fn copy_all(
     args: &CopyArgs,
     users_from: Option<&Path>,
 ) -> Result<()> {
-    let status = cluster::status(admin, &args.name)?;
-    let source = &mut args.connect_to_source(&status)?;
+    let status = cluster::status(admin, &args.source.name)?;
+    let source = &mut args.source.connect(&status)?;
     let mut missing = MissingAccess {
         acls: rights::missing_acls(source, admin, &status)?,
         quotas: rights::missing_quotas(source, admin)?,
@@ -168,7 +174,7 @@ impl MissingAccess {
             admin.change_settings(&ConfigScope::Group(group.clone()), settings, &[])?;
         }
         for users in users.chunks(USERS_PER_REQUEST_MAX) {
-            cluster::alter(admin, &args.name, &MirrorChange::ImportUsers(users.concat()))?;
+            cluster::alter(admin, &args.source.name, &MirrorChange::ImportUsers(users.concat()))?;
         }
 
         let counts = [

@@ -11,7 +11,7 @@ use ringlog_mirror::status::MirrorStatus;
 use ringlog_mirror::{cluster, source};
 use serde_json::json;
 
-use super::StatusPoller;
+use super::poller::StatusPoller;
 use crate::output::{json_line, printable, say, warn};
 
 /// For how long the agent may show no sign of the comparison. One round of a large mirror takes

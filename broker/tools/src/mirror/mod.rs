@@ -3,30 +3,32 @@
 
 mod access;
 mod check;
+mod chosen;
 mod credentials;
+mod defaults;
+mod poller;
 mod schemas;
 mod show;
 mod switch;
+mod way_back;
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ringlog_client::{Admin, Error, Result, now};
-use ringlog_metadata::mirror::{MirrorChange, MirrorOptions, TopicPhase};
-use ringlog_mirror::status::MirrorStatus;
+use ringlog_client::{Admin, Error, Result, now, sleep};
+use ringlog_metadata::mirror::{MirrorChange, MirrorOptions};
 use ringlog_mirror::{cluster, source};
 
 use self::access::CopyArgs;
 use self::check::{CheckArgs, LeftOut};
+use self::chosen::{ChosenTopics, unpromoted};
+use self::defaults::ReleaseArgs;
+use self::poller::POLL_INTERVAL;
+use self::way_back::CheckBackArgs;
 use crate::connect::ConnectArgs;
 use crate::output::{confirm, printable, say};
 use crate::registry::RegistryArgs;
-
-/// How often a command that waits asks for the status.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// For how long a command that waits goes on while the cluster does not answer.
-const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 /// The arguments of `ringlog mirror`.
 #[derive(Args, Clone, Debug)]
@@ -118,6 +120,12 @@ enum MirrorCommand {
         #[command(flatten)]
         registry: RegistryArgs,
     },
+    /// List the settings that were only the source's defaults, and let promoted topics follow this
+    /// cluster's
+    ReleaseDefaults(ReleaseArgs),
+    /// On the way back, list the new records and schemas that the source lacks. The exit code is 1
+    /// if there is a difference
+    CheckBack(CheckBackArgs),
     /// Delete a mirror. Its promoted topics stay
     Delete {
         /// The mirror's name
@@ -152,19 +160,6 @@ struct OptionArgs {
     /// The most bytes per second that each broker copies, such as 50M. 0 means no limit
     #[arg(long, value_name = "BYTES", value_parser = ringlog_wire::text::parse_size)]
     rate: Option<u64>,
-}
-
-/// A mirror, and some or all of its topics.
-#[derive(Args, Clone, Debug)]
-struct ChosenTopics {
-    /// The mirror's name
-    name: String,
-    /// A regular expression for the whole names of the topics [default: the whole mirror]
-    #[arg(long, value_name = "REGEX")]
-    topics: Option<String>,
-    /// Do not ask
-    #[arg(long)]
-    yes: bool,
 }
 
 impl OptionArgs {
@@ -220,6 +215,8 @@ pub fn run(args: &MirrorArgs) -> Result<()> {
         MirrorCommand::CopySchemas { args, registry } => {
             schemas::copy(admin, &bootstrap, args, registry)
         }
+        MirrorCommand::ReleaseDefaults(args) => defaults::release(admin, args),
+        MirrorCommand::CheckBack(args) => way_back::run(admin, args, bootstrap.timeout()),
         MirrorCommand::Delete { name, delete_topics, yes } => {
             delete(admin, name, *delete_topics, *yes)
         }
@@ -239,7 +236,7 @@ fn create(admin: &mut Admin, name: &str, options: &OptionArgs, timeout: Duration
     let deadline = now() + timeout;
     let mut status = cluster::status(admin, name)?;
     while status.agent.is_none() && now() < deadline {
-        std::thread::sleep(POLL_INTERVAL);
+        sleep(POLL_INTERVAL);
         status = cluster::status(admin, name)?;
     }
     // The first broker that was asked may have answered before the agent had created the topics.
@@ -267,35 +264,4 @@ fn delete(admin: &mut Admin, name: &str, with_topics: bool, is_yes: bool) -> Res
         confirm("Delete them?", is_yes)?;
     }
     change(admin, name, &MirrorChange::Delete { with_topics }, "deleted")
-}
-
-/// Asks for a mirror's status again and again, and outlasts the restart of a broker.
-struct StatusPoller<'a> {
-    name: &'a str,
-    answered_at: Instant,
-}
-
-impl<'a> StatusPoller<'a> {
-    fn new(name: &'a str) -> StatusPoller<'a> {
-        StatusPoller { name, answered_at: now() }
-    }
-
-    fn next(&mut self, admin: &mut Admin) -> Result<MirrorStatus> {
-        loop {
-            std::thread::sleep(POLL_INTERVAL);
-            match cluster::status(admin, self.name) {
-                Err(error) if error.is_transient() && now() - self.answered_at < OUTAGE_MAX => {}
-                result => {
-                    self.answered_at = now();
-                    return result;
-                }
-            }
-        }
-    }
-}
-
-/// The names of a mirror's topics that take no writes yet.
-fn unpromoted(status: &MirrorStatus) -> Vec<String> {
-    let copies = status.topics.iter().filter(|(_, topic)| topic.phase() != TopicPhase::Promoted);
-    copies.map(|(name, _)| name.clone()).collect()
 }

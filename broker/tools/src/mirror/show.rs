@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use ringlog_client::{Admin, Result, counted};
+use ringlog_client::{Admin, Result, counted, sleep};
 use ringlog_mirror::cluster;
 use ringlog_mirror::status::{CopyState, MirrorStatus, Summary};
 
@@ -97,7 +97,7 @@ pub(super) fn status(admin: &mut Admin, name: &str, waits: bool, is_json: bool) 
         say(&printable(&(what + &rate.unwrap_or_default())));
         say(&topics(&status, |_| true));
         let agent = status.agent.clone().unwrap_or_default();
-        if !super::unpromoted(&status).is_empty() && !mirror.is_paused {
+        if !super::chosen::unpromoted(&status).is_empty() && !mirror.is_paused {
             say(&format!(
                 "The offsets of {} follow the source.",
                 counted(agent.groups, "group", "groups")
@@ -121,7 +121,7 @@ fn await_first_copy(admin: &mut Admin, name: &str) -> Result<MirrorStatus> {
         if !matches!(summary.state, CopyState::Connecting | CopyState::CatchingUp) {
             return Ok(status);
         }
-        std::thread::sleep(BAR_INTERVAL);
+        sleep(BAR_INTERVAL);
     }
 }
 

@@ -9,14 +9,13 @@ use ringlog_mirror::cluster;
 use ringlog_mirror::status::MirrorStatus;
 
 use super::check::{self, Scope};
-use super::{ChosenTopics, StatusPoller, show, unpromoted};
+use super::chosen::{ChosenTopics, unpromoted};
+use super::poller::StatusPoller;
+use super::{defaults, show};
 use crate::output::{confirm, printable, say};
 
 /// After this time, every broker that answers knows of a change.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(30);
-
-const PROMOTED: &str =
-    "The topics are promoted, and take writes. Point their applications at this cluster.";
 
 /// The topics that a command is about.
 struct Choice<'a> {
@@ -101,8 +100,13 @@ pub(super) fn promote(admin: &mut Admin, chosen: &ChosenTopics, left_out: &[Stri
             "the topics take writes, but after a failover. So they may lack what the source has",
         ));
     }
-    say(PROMOTED);
+    announce(&status);
     Ok(())
+}
+
+fn announce(status: &MirrorStatus) {
+    say("The topics are promoted, and take writes. Point their applications at this cluster.");
+    defaults::mention(status);
 }
 
 /// Fails if one of the `differences` needs the operator. A promotion of these topics that waits is
@@ -152,7 +156,7 @@ pub(super) fn fail_over(admin: &mut Admin, chosen: &ChosenTopics) -> Result<()> 
         confirm("Fail over?", chosen.yes)?;
         cluster::alter(admin, &chosen.name, &MirrorChange::Failover(choice.for_change()))?;
     }
-    await_promotion(admin, &choice).map(|_| say(PROMOTED))
+    await_promotion(admin, &choice).map(|status| announce(&status))
 }
 
 /// Waits until the chosen topics take writes, and prints each new reason for the wait.

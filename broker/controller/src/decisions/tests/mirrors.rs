@@ -13,8 +13,13 @@ fn with_mirrors(request: &mut BrokerRegistrationRequest) {
 /// The source's topic `t`, with this id and these leader epochs.
 fn follow(id: &str, epochs: &[i32], retention_ms: &str) -> MirrorChange {
     let settings = Some([("retention.ms".into(), retention_ms.into())].into());
-    let topic =
-        TopicOfSource { name: "t".into(), id: Some(id.into()), epochs: epochs.into(), settings };
+    let topic = TopicOfSource {
+        name: "t".into(),
+        id: Some(id.into()),
+        epochs: epochs.into(),
+        settings,
+        ..Default::default()
+    };
     MirrorChange::Follow { cluster_id: "source".into(), topic }
 }
 

@@ -103,6 +103,7 @@ impl<'a> Source<'a> {
         tools.ringlog(at, &format!("{allow} --topic * --operation Read"))?;
         tools.ringlog(at, &format!("{allow} --topic * --operation DescribeConfigs"))?;
         tools.ringlog(at, &format!("{allow} --group * --operation Describe"))?;
+        tools.ringlog(at, &format!("{allow} --group * --operation DescribeConfigs"))?;
         tools.ringlog(at, &format!("{allow} --cluster --operation Describe"))?;
         tools.ringlog(at, &format!("{allow} --cluster --operation DescribeConfigs"))?;
         Ok(source)
@@ -122,14 +123,31 @@ impl<'a> Source<'a> {
         self.address(1, Port::Clients)
     }
 
+    /// The first broker's listener with TLS and a login.
+    pub fn secured_address(&self) -> SocketAddr {
+        self.address(1, Port::Secured)
+    }
+
+    /// The lines of a client's properties file that trust this listener.
+    pub fn tls_settings(&self) -> String {
+        format!(
+            "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={}\n",
+            self.authority.file("ca.pem")
+        )
+    }
+
+    /// The PEM file with the listener's key and certificate.
+    pub fn key_file(&self) -> String {
+        self.authority.file("source.pem")
+    }
+
     /// The flags of `ringlog mirror create` that lead here.
     pub fn flags(&self) -> Result<String, Failure> {
-        let address = self.address(1, Port::Secured);
+        let address = self.secured_address();
         let login = format!(
-            "bootstrap.servers={address}\nsecurity.protocol=SASL_SSL\nssl.truststore.type=PEM\n\
-             ssl.truststore.location={}\nsasl.mechanism=PLAIN\n\
+            "bootstrap.servers={address}\n{}sasl.mechanism=PLAIN\n\
              sasl.jaas.config={PLAIN} username=\"mirror\" password=\"{PASSWORD}\";\n",
-            self.authority.file("ca.pem")
+            self.tls_settings()
         );
         let file = self.authority.write(LOGIN_FILE, &login)?;
         Ok(format!("--source {address} --source-config {file}"))
@@ -190,7 +208,10 @@ impl<'a> Source<'a> {
             "ssl.keystore.type=PEM".into(),
             format!("ssl.keystore.key={}", inline("new.key")?),
             format!("ssl.keystore.certificate.chain={}", inline("new.crt")?),
-            "sasl.enabled.mechanisms=PLAIN".into(),
+            "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512".into(),
+            "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=\
+             org.apache.kafka.common.security.scram.ScramLoginModule required;"
+                .into(),
             format!(
                 "listener.name.sasl_ssl.plain.sasl.jaas.config={PLAIN} user_mirror=\"{PASSWORD}\";"
             ),
@@ -199,6 +220,9 @@ impl<'a> Source<'a> {
             format!("offsets.topic.replication.factor={replicas}"),
             format!("transaction.state.log.replication.factor={replicas}"),
             "transaction.state.log.min.isr=1".into(),
+            format!("share.coordinator.state.topic.replication.factor={replicas}"),
+            "share.coordinator.state.topic.min.isr=1".into(),
+            "share.coordinator.state.topic.num.partitions=1".into(),
             "offsets.topic.num.partitions=3".into(),
             "transaction.state.log.num.partitions=3".into(),
             "group.initial.rebalance.delay.ms=0".into(),

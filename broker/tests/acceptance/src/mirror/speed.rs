@@ -9,9 +9,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_loadgen::options::IsolationLevel;
-use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::{Loadgen, Running};
-use ringlog_testkit::process::{self, Server, Subprocess};
+use ringlog_testkit::process::{self, Server};
 use ringlog_testkit::procfs::Task;
 use ringlog_testkit::table::{Spread, significant};
 use ringlog_testkit::{Failure, TemporaryFolder};
@@ -179,22 +178,13 @@ fn copy_with_mirror_maker(
     backlog: &Backlog,
 ) -> Result<CopyCost, Failure> {
     let target = Target::start(tools)?;
-    let guide = std::fs::read_to_string(tools.workspace.root().join(MIRROR_MAKER_SETTINGS))?;
     let topic = &backlog.topic;
-    let settings = format!(
-        "{guide}\nkafka.bootstrap.servers={}\nringlog.bootstrap.servers={}\ntopics={topic}\n\
-         ringlog.producer.compression.type={topic}\nsync.topic.acls.enabled=false\n",
-        source.bootstrap(),
-        target.server.address
+    let more = format!(
+        "topics={topic}\nringlog.producer.compression.type={topic}\nsync.topic.acls.enabled=false\n"
     );
-    let file = target.folder.write("mirror-maker.properties", settings);
-    let line = format!(
-        "java -Xms1g -Xmx2g -Dorg.slf4j.simpleLogger.defaultLogLevel=warn -cp {} \
-         org.apache.kafka.connect.mirror.MirrorMaker {}",
-        Kafka::fetch_mirror_maker(tools.workspace)?.class_path(),
-        file.display()
-    );
-    let mirror_maker = Subprocess::start("mirror-maker", &words(&line), target.folder.path())?;
+    let clusters = [&*source.bootstrap(), &*target.server.address.to_string()];
+    let mirror_maker =
+        tools.start_mirror_maker(MIRROR_MAKER_SETTINGS, clusters, &more, &target.folder)?;
     backlog.watch_copy(
         target.server.address,
         &[target.server.task(), mirror_maker.task()],

@@ -43,7 +43,7 @@ impl Mirrored {
 fn a_copy_has_the_same_bytes_across_elections_on_both_sides() {
     for release in RELEASES {
         tell(release, async |mirrored| {
-            let Mirrored { story, source } = &mirrored;
+            let Mirrored { story, source, .. } = &mirrored;
             mirrored.create(&[]).await;
             for round in 0..4 {
                 source.log(0).write_in_transaction(7);
@@ -143,7 +143,11 @@ fn another_cluster_at_the_address_stops_the_copy() {
         let copy = mirrored.copy_and_pause(&[]).await;
         mirrored.source.cluster_id.replace("stranger".into());
         mirrored.source.log(0).write(1);
-        mirrored.assert_stops("Another cluster answers", &copy).await;
+        mirrored.change(MirrorChange::Resume).await;
+        mirrored.await_problem("Another cluster answers").await;
+        // The agent refuses it too.
+        mirrored.await_problem("another cluster answers").await;
+        assert_eq!(mirrored.stored(0).await, copy);
     });
 }
 
@@ -367,4 +371,38 @@ fn a_source_whose_lookups_take_300_milliseconds_is_copied() {
 #[test]
 fn a_source_whose_lookups_take_3_seconds_is_copied() {
     copy_with_slow_lookups(seconds(3));
+}
+
+#[test]
+fn a_leader_that_sends_its_consumers_elsewhere_is_copied_and_compared() {
+    tell(Modern, async |mirrored| {
+        mirrored.source.redirects.set(true);
+        mirrored.create(&[]).await;
+        mirrored.command("promote old --yes").await.unwrap();
+        mirrored.assert_equal().await;
+    });
+}
+
+#[test]
+fn a_batch_that_can_never_fit_is_reported() {
+    tell(Modern, async |mirrored| {
+        mirrored.source.oversized.set(Some(9));
+        mirrored.create(&[]).await;
+        mirrored.await_problem("too large a response").await;
+    });
+}
+
+#[test]
+fn a_tombstone_that_is_gone_before_the_next_fetch_makes_a_check_void() {
+    tell(Modern, async |mirrored| {
+        mirrored.create(&[("cleanup.policy", "compact")]).await;
+        mirrored.await_copy().await;
+        mirrored.command("check old").await.unwrap();
+        mirrored.source.log(0).write_keyed("key", None);
+        mirrored.source.log(0).write_keyed("other", Some("value"));
+        mirrored.source.log(0).compact(100);
+        mirrored.await_copy().await;
+        mirrored.command("promote old --yes").await.unwrap_err();
+        mirrored.await_problem("other records").await;
+    });
 }

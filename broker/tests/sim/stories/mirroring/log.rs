@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_ids::WallTime;
 use ringlog_shard::sim;
 use ringlog_storage::transaction::TxnMarker;
+use ringlog_wire::api::fetch::AbortedTransaction;
 use ringlog_wire::batch::{
     Batch, BatchBuilder, BatchHeader, BatchOptions, encode_offset_and_epoch,
 };
@@ -36,8 +37,6 @@ pub struct SourceLog {
     written: Vec<Written>,
     /// The batch that ends at `end`, even if it was deleted.
     last: Option<usize>,
-    /// The producers that have an open transaction.
-    pub open: BTreeSet<i64>,
 }
 
 pub fn header_of(batch: &[u8]) -> BatchHeader {
@@ -59,11 +58,11 @@ impl SourceLog {
     }
 
     /// A batch of `count` records whose values no other batch has.
-    fn batch(&self, options: BatchOptions, count: usize) -> Vec<u8> {
+    fn batch(&self, options: BatchOptions, key: &str, count: usize) -> Vec<u8> {
         let value = format!("source {}", self.written.len());
         let mut builder = BatchBuilder::new(options);
         for _ in 0..count {
-            builder.push(sim::wall_ms(), Some(b"key"), Some(value.as_bytes()), &[]);
+            builder.push(sim::wall_ms(), Some(key.as_bytes()), Some(value.as_bytes()), &[]);
         }
         builder.finish()
     }
@@ -71,15 +70,56 @@ impl SourceLog {
     /// Writes `batches` of three records each.
     pub fn write(&mut self, batches: usize) {
         for _ in 0..batches {
-            self.append(self.batch(BatchOptions::default(), 3));
+            self.append(self.batch(BatchOptions::default(), "key", 3));
         }
+    }
+
+    /// Writes one record. The same key and value always give the same batch.
+    pub fn write_keyed(&mut self, key: &str, value: Option<&str>) {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        let timestamp = sim::wall_ms() - sim::elapsed().as_millis() as i64;
+        builder.push(timestamp, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+        self.append(builder.finish());
+    }
+
+    /// Uses up offsets for a batch that no consumer gets, as Redpanda does.
+    pub fn hide(&mut self, offsets: i64) {
+        self.end += offsets;
+    }
+
+    pub fn bounds(&self) -> (i64, i64) {
+        (self.start, self.end)
+    }
+
+    /// The aborted transactions that reach `from`, and where the first open one begins.
+    pub fn transactions(&self, from: i64) -> (Vec<AbortedTransaction>, i64) {
+        let mut aborted = Vec::new();
+        let mut open = BTreeMap::new();
+        for bytes in self.batches_from(0) {
+            let (batch, _) = Batch::parse(bytes).expect("a batch");
+            let BatchHeader { producer_id, base_offset, .. } = *batch.header();
+            if batch.header().is_control() {
+                let is_abort = TxnMarker::decode(&batch).is_some_and(|marker| !marker.committed);
+                if let Some(first_offset) =
+                    open.remove(&producer_id).filter(|_| is_abort && base_offset >= from)
+                {
+                    aborted.push(AbortedTransaction { producer_id, first_offset });
+                }
+            } else if batch.header().is_transactional() {
+                open.entry(producer_id).or_insert(base_offset);
+            }
+        }
+        (aborted, open.into_values().min().unwrap_or(self.end))
     }
 
     /// Writes a record in the transaction of this producer, which it opens if necessary.
     pub fn write_in_transaction(&mut self, producer_id: i64) {
         let sequence = self.written.len() as i32;
-        self.append(self.batch(BatchOptions::transactional(producer_id, 0, sequence), 1));
-        self.open.insert(producer_id);
+        self.append(self.batch(
+            BatchOptions::transactional(producer_id, 0, sequence),
+            "transactional",
+            1,
+        ));
     }
 
     pub fn end_transaction(&mut self, producer_id: i64, committed: bool) {
@@ -87,7 +127,6 @@ impl SourceLog {
         let coordinator_epoch = self.written.len() as i32;
         let marker = TxnMarker { producer_id, producer_epoch: 0, committed, coordinator_epoch };
         self.append(marker.encode(WallTime::from_millis(sim::wall_ms())));
-        self.open.remove(&producer_id);
     }
 
     /// Makes the other broker the leader.
@@ -115,6 +154,23 @@ impl SourceLog {
         self.epoch_starts.retain(|_, start| *start < self.end);
     }
 
+    /// Like [`SourceLog::restore`], and then reaches the old end with other records. With
+    /// `keeps_last`, the old last batch is written again at its offset.
+    pub fn rewrite(&mut self, batches: usize, keeps_last: bool) {
+        let Some(last) = self.batches_from(0).last().cloned() else { return };
+        self.restore(batches);
+        while self.end < header_of(&last).base_offset {
+            self.write_keyed("restored", Some(&self.written.len().to_string()));
+        }
+        if keeps_last || header_of(&last).is_control() {
+            self.append(last);
+        }
+        // The backup may have ended inside a transaction.
+        if self.transactions(0).1 < self.end {
+            self.end_transaction(7, false);
+        }
+    }
+
     /// Deletes the records before `offset`, which may lie inside a batch.
     pub fn delete_before(&mut self, offset: i64) {
         self.start = offset.clamp(self.start, self.end);
@@ -122,22 +178,35 @@ impl SourceLog {
         self.present = self.present.split_off(&first.unwrap_or(self.end));
     }
 
-    /// Removes some batches outside of transactions, and some records of others. Like Kafka, it
-    /// keeps the last batch.
+    /// Removes some batches outside of transactions whose key has a later one, and some records of
+    /// others. A tombstone goes as soon as it hides nothing. Like Kafka, it keeps the last batch.
     pub fn compact(&mut self, percent: u64) {
+        let latest =
+            BTreeMap::from_iter(self.present.values().map(|it| (self.first_record(*it).0, *it)));
+        let mut kept_keys = BTreeSet::new();
         for (offset, index) in self.present.clone() {
             let bytes = self.bytes(index).clone();
-            let header = header_of(&bytes);
-            if header.is_transactional() || self.last == Some(index) {
-                continue;
-            }
-            if sim::random().percent(percent) {
+            let (key, is_tombstone) = self.first_record(index);
+            let is_obsolete = latest[&key] != index || (is_tombstone && !kept_keys.contains(&key));
+            let may_go =
+                is_obsolete && !header_of(&bytes).is_transactional() && self.last != Some(index);
+            if may_go && sim::random().percent(percent) {
                 self.present.remove(&offset);
                 self.written[index].is_compacted_away = true;
-            } else if sim::random().percent(percent) {
+                continue;
+            }
+            kept_keys.insert(key);
+            if may_go && sim::random().percent(percent) {
                 self.written[index].versions.push(with_first_record_only(&bytes));
             }
         }
+    }
+
+    /// The key that all records of a batch have, and whether the first is a tombstone.
+    fn first_record(&self, index: usize) -> (Vec<u8>, bool) {
+        let (batch, _) = Batch::parse(self.bytes(index)).expect("a batch");
+        let record = batch.records().next().expect("a record").expect("a valid record");
+        (record.key.unwrap_or_default().into(), record.value.is_none())
     }
 
     /// Makes this a partition of a new topic.

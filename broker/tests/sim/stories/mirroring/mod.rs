@@ -2,17 +2,18 @@
 //!
 //! | file | what it has |
 //! |--|--|
-//! | `source`, `log` | the model, and the check of a copy |
+//! | `source`, `log`, `installation` | the model, and the check of a copy |
 //! | `copying` | stories of a source that goes wrong |
 //! | `promotion` | stories of promotions, with a crash at each step |
 //! | `random` | seeds that mix all of that |
+//! | `moving` | seeds in which the real commands must refuse every difference |
 //!
-//! A simulated broker runs no agent, because an agent is a blocking client. [`Mirrored`] plays the
-//! agent with its production rules. Groups' offsets and the comparison of records are tested with
-//! real processes.
+//! The brokers run their agents as in production.
 
 mod copying;
+mod installation;
 mod log;
+mod moving;
 mod promotion;
 mod random;
 mod source;
@@ -21,13 +22,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_client::requests;
+use clap::Parser;
+use ringlog_client::{Admin, BootstrapServers, requests};
 use ringlog_metadata::mirror::{self, BrokerReport, MirrorChange, MirrorOptions, TopicPhase};
-use ringlog_mirror::compare::{self, SourceBounds};
-use ringlog_mirror::drain::{DrainVerdict, DrainWatch, SourcePosition};
-use ringlog_mirror::plan;
 use ringlog_mirror::status::MirrorStatus;
-use ringlog_shard::sim;
+use ringlog_shard::sim::{self, Machine};
+use ringlog_tools::mirror::MirrorArgs;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{self, FetchResponse, PartitionData};
 use ringlog_wire::batch::Batch;
@@ -44,13 +44,13 @@ use crate::cluster::replicas::read_log;
 
 const MIRROR: &str = "old";
 const TOPIC: &str = "orders";
-/// The pause between two rounds of the agent.
+/// The pause between two questions of a story.
 const ROUND: Duration = Duration::from_millis(300);
 
 /// Runs a story with a source of one partition, which has ten batches. It is not mirrored yet.
 fn tell(release: Release, story: impl AsyncFnOnce(Mirrored) + 'static) {
     tell_with_own(Setup::DEFAULT, async move |handle| {
-        let mirrored = Mirrored { story: handle, source: Source::start(release, 1) };
+        let mirrored = Mirrored::new(handle, Source::start(release, 1));
         mirrored.source.log(0).write(10);
         story(mirrored).await;
     });
@@ -61,12 +61,53 @@ fn tell(release: Release, story: impl AsyncFnOnce(Mirrored) + 'static) {
 struct Mirrored {
     story: Story,
     source: Rc<Source>,
+    /// Where the operator runs commands.
+    laptop: Machine,
+}
+
+/// A command line of `ringlog mirror`.
+#[derive(Parser)]
+struct MirrorLine {
+    #[command(flatten)]
+    args: MirrorArgs,
+}
+
+async fn sleep_up_to(span: Duration) {
+    sim::sleep(Duration::from_micros(sim::random().below(span.as_micros() as u64))).await;
 }
 
 impl Mirrored {
-    /// Creates the mirror, starts its agent, and waits for the topic. The source's topic has these
+    fn new(story: Story, source: Rc<Source>) -> Mirrored {
+        Mirrored { story, source, laptop: Machine::add() }
+    }
+
+    fn bootstrap(&self) -> String {
+        let addresses = (1..=3).map(|id| self.story.broker(id).address.to_string());
+        sim::shuffled(addresses.collect()).join(",")
+    }
+
+    /// Runs `ringlog mirror` with these words.
+    async fn command(&self, words: &str) -> ringlog_client::Result<()> {
+        let line = format!("mirror {words} --bootstrap-server {}", self.bootstrap());
+        println!("{:?}: ringlog {line}", sim::elapsed());
+        let MirrorLine { args } = MirrorLine::parse_from(line.split_whitespace());
+        let outcome = self.laptop.run_blocking(move || ringlog_tools::mirror::run(&args)).await;
+        outcome.expect("the laptop does not crash")
+    }
+
+    async fn administer<T>(
+        &self,
+        work: impl FnOnce(&mut Admin) -> ringlog_client::Result<T>,
+    ) -> ringlog_client::Result<T> {
+        let bootstrap = BootstrapServers::new(&self.bootstrap());
+        let outcome = self.laptop.run_blocking(|| work(&mut Admin::connect(&bootstrap)?)).await;
+        outcome.expect("the laptop does not crash")
+    }
+
+    /// Creates the mirror, and waits for a topic of its name. The source's topic gets these
     /// `settings`.
     async fn create(&self, settings: &'static [(&str, &str)]) {
+        self.source.installation().settings.extend(settings.iter().copied());
         let options = MirrorOptions {
             source: Some(self.source.advertised(0).to_string()),
             topics: Some(TOPIC.into()),
@@ -74,8 +115,8 @@ impl Mirrored {
             ..MirrorOptions::default()
         };
         self.change(MirrorChange::Create(options)).await;
-        sim::spawn(self.clone().play_agent(settings));
-        self.story.wait_until("the topic exists", || self.phase().is_some()).await;
+        let exists = || self.story.image().topic_named(TOPIC).is_some();
+        self.story.wait_until("the topic exists", exists).await;
     }
 
     fn phase(&self) -> Option<TopicPhase> {
@@ -126,40 +167,6 @@ impl Mirrored {
         status
     }
 
-    async fn play_agent(self, settings: &[(&str, &str)]) {
-        let mut drain = DrainWatch::default();
-        loop {
-            sim::sleep(ROUND).await;
-            let Some(status) = self.status().await else { continue };
-            let mut changes = [plan::finish_sealed(&status), plan::save_progress(&status)].concat();
-            match self.source.describe(settings).filter(|_| !status.mirror.is_paused) {
-                Some(topic) if plan::must_follow(&status, &topic) => {
-                    let cluster_id = self.source.cluster_id.borrow().clone();
-                    changes.push(MirrorChange::Follow { cluster_id, topic });
-                }
-                Some(_) if status.is_draining() => changes.extend(self.seal(&mut drain, &status)),
-                Some(_) | None => drain = DrainWatch::default(),
-            }
-            for change in changes {
-                self.try_change(&change).await;
-            }
-        }
-    }
-
-    fn seal(&self, drain: &mut DrainWatch, status: &MirrorStatus) -> Option<MirrorChange> {
-        let logs = || self.source.partitions().map(|index| self.source.log(index));
-        let ends = Vec::from_iter(logs().map(|log| log.end));
-        let bounds =
-            SourceBounds { starts: logs().map(|log| log.start).collect(), ends: ends.clone() };
-        let differences = compare::copy(TOPIC, status.topics.get(TOPIC)?, Some(&Ok(bounds)));
-        let waits_for = differences.into_iter().map(|difference| difference.text).collect();
-        let position = SourcePosition { ends: [(TOPIC.into(), ends)].into(), offsets_digest: 0 };
-        match drain.judge(sim::elapsed().as_millis() as i64, status, position, waits_for) {
-            DrainVerdict::Complete(seal) => Some(seal),
-            DrainVerdict::Waiting(_) => None,
-        }
-    }
-
     /// Waits until the status passes the `test`, which `what` describes.
     async fn await_status(&self, what: &str, test: impl Fn(&MirrorStatus) -> bool) -> MirrorStatus {
         let began = sim::elapsed();
@@ -207,7 +214,10 @@ impl Mirrored {
     /// The batches that a consumer gets from the start of a partition, if its leader answers.
     async fn try_read(&self, index: i32) -> Option<Vec<Vec<u8>>> {
         let report = self.status().await?.topics.remove(TOPIC)?.partitions.remove(index as usize);
-        let mut offset = report.map_or(0, |report| report.start);
+        self.try_read_from(index, report.map_or(0, |report| report.start)).await
+    }
+
+    async fn try_read_from(&self, index: i32, mut offset: i64) -> Option<Vec<Vec<u8>>> {
         let mut batches = Vec::new();
         loop {
             let data = self.fetch(index, offset).await.filter(|data| data.error_code.is_none())?;

@@ -6,7 +6,7 @@ use ringlog_metadata::mirror::{MirrorChange, TopicPhase};
 use ringlog_shard::sim::{self, Crash};
 use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions};
 
 use super::log::header_of;
 use super::source::Release::Modern;
@@ -43,7 +43,9 @@ impl Mirrored {
         let leader @ 0.. = self.story.partitions(TOPIC)[index as usize].leader else {
             return ErrorCode::LeaderNotAvailable;
         };
-        self.story.try_produce(leader, TOPIC, &[index], ALL, &record(None, Some("own"))).await[0]
+        self.story
+            .try_produce(leader, TOPIC, &[index], ALL, &record(Some("own"), Some("own")))
+            .await[0]
     }
 
     /// Crashes these brokers, and starts them again.
@@ -199,21 +201,18 @@ fn a_failover_waits_until_the_followers_have_the_aborts() {
     });
 }
 
+fn of_producer_7(timestamp: i64, value: &str) -> Vec<u8> {
+    let options =
+        BatchOptions { producer_id: 7, producer_epoch: 0, base_sequence: 0, ..Default::default() };
+    let mut builder = BatchBuilder::new(options);
+    builder.push(timestamp, None, Some(value.as_bytes()), &[]);
+    builder.finish()
+}
+
 #[test]
 fn a_producer_of_this_cluster_is_not_taken_for_the_one_with_its_id_in_the_source() {
-    let of_producer_7 = |timestamp, value: &str| {
-        let options = BatchOptions {
-            producer_id: 7,
-            producer_epoch: 0,
-            base_sequence: 0,
-            ..Default::default()
-        };
-        let mut builder = BatchBuilder::new(options);
-        builder.push(timestamp, None, Some(value.as_bytes()), &[]);
-        builder.finish()
-    };
     tell(Modern, async move |mirrored| {
-        let Mirrored { story, source } = &mirrored;
+        let Mirrored { story, source, .. } = &mirrored;
         let original = of_producer_7(sim::wall_ms(), "theirs");
         source.log(0).append(original.clone());
         mirrored.create(&[]).await;
@@ -229,5 +228,50 @@ fn a_producer_of_this_cluster_is_not_taken_for_the_one_with_its_id_in_the_source
         let codes = story.try_produce(story.leader(TOPIC), TOPIC, &[0], ALL, &ours).await;
         let is_stored = story.consume(TOPIC, 30).await == ["theirs", "ours"];
         assert_eq!(codes[0].is_none(), is_stored, "{codes:?}");
+    });
+}
+
+#[test]
+fn a_retry_is_known_although_the_source_has_stamped_its_batch() {
+    tell(Modern, async |mirrored| {
+        let Mirrored { story, source, .. } = &mirrored;
+        let original = of_producer_7(sim::wall_ms(), "theirs");
+        sim::sleep(seconds(1)).await;
+        let (batch, _) = Batch::parse(&original).unwrap();
+        let mut header = BatchHeader { max_timestamp: sim::wall_ms(), ..*batch.header() };
+        header.attributes |= 0x08;
+        source.log(0).append([&header.sealed(batch.body()).encode()[..], batch.body()].concat());
+        mirrored.create(&[("message.timestamp.type", "LogAppendTime")]).await;
+        mirrored.await_copy().await;
+        mirrored.command("failover old --yes").await.unwrap();
+        sim::sleep(seconds(1)).await;
+
+        let namesake = of_producer_7(sim::wall_ms(), "ours");
+        for (batch, expected) in
+            [(original, ErrorCode::None), (namesake, ErrorCode::OutOfOrderSequenceNumber)]
+        {
+            assert_eq!(
+                story.try_produce(story.leader(TOPIC), TOPIC, &[0], ALL, &batch).await,
+                [expected]
+            );
+        }
+        assert_eq!(story.consume(TOPIC, 30).await, ["theirs"]);
+    });
+}
+
+#[test]
+fn offsets_without_records_at_the_end_are_refused_until_they_are_left_out() {
+    tell(Modern, async |mirrored| {
+        mirrored.create(&[("cleanup.policy", "compact")]).await;
+        mirrored.await_copy().await;
+        // So the keys are compared too, which reads the source to its end.
+        mirrored.source.log(0).compact(100);
+        mirrored.source.log(0).hide(2);
+        let refusal = mirrored.command("promote old --yes").await.unwrap_err();
+        assert!(refusal.reason.contains("because of 1 difference"), "{refusal}");
+        let warnings = mirrored.status().await.unwrap().overview().warnings.concat();
+        assert!(warnings.contains("the last 2 offsets of orders-0, from 30 on"), "{warnings}");
+        mirrored.command("promote old --yes --leave-out log-end:orders").await.unwrap();
+        assert_eq!(mirrored.check_promoted(0).await.len(), 10);
     });
 }

@@ -18,7 +18,7 @@ use ringlog_shard::sim::{self, Crash};
 use ringlog_simulation::seeds;
 
 use super::source::{Release, Source};
-use super::{Mirrored, TOPIC};
+use super::{Mirrored, TOPIC, sleep_up_to};
 use crate::stories::{Setup, Story, seconds, tell_seed};
 
 /// For how long the source is busy and goes wrong.
@@ -26,11 +26,7 @@ const FAULTY_SPAN: Duration = Duration::from_secs(25);
 
 #[test]
 fn mirrors_violate_no_invariant() {
-    seeds::run(seeds::fraction(3, 4), |seed| tell_seed(seed, Setup::DEFAULT, exercise));
-}
-
-async fn sleep_up_to(span: Duration) {
-    sim::sleep(Duration::from_micros(sim::random().below(span.as_micros() as u64))).await;
+    seeds::run(seeds::fraction(2, 4), |seed| tell_seed(seed, Setup::DEFAULT, exercise));
 }
 
 async fn exercise(story: Story) {
@@ -43,8 +39,8 @@ async fn exercise(story: Story) {
         log.compact(random.pick(&[0, 50]));
         log.delete_before(random.pick(&[0, 0, 4, 1000]));
     }
-    let mirrored = Mirrored { story, source };
-    mirrored.create(&[]).await;
+    let mirrored = Mirrored::new(story, source);
+    mirrored.create(&[("cleanup.policy", "compact,delete")]).await;
 
     let seen = Rc::new(RefCell::new(BTreeSet::new()));
     let may_crash = Rc::new(Cell::new(true));

@@ -1,5 +1,5 @@
-//! A model of a Kafka cluster with two brokers and the topic `orders`. It answers what a consumer
-//! asks, and fails the test if a mirror sends any other request.
+//! A model of a Kafka cluster with two brokers and the topic `orders`. It answers the
+//! requests that read, and fails the test if a mirror sends any other.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -7,9 +7,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_metadata::mirror::TopicOfSource;
+use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use ringlog_shard::sim::{self, Listener, Stream};
-use ringlog_wire::api::Api;
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsResponse};
 use ringlog_wire::api::fetch::{
     self, EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse,
@@ -23,12 +22,17 @@ use ringlog_wire::api::metadata::{
     self, MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
     MetadataResponseTopic,
 };
+use ringlog_wire::api::{
+    Api, describe_acls, describe_client_quotas, describe_configs, describe_groups,
+    describe_share_group_offsets, describe_user_scram_credentials, list_groups, offset_fetch,
+};
 use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::message::Message;
 use ringlog_wire::{Address, ErrorCode, Reader, Uuid, frame};
 
 use super::TOPIC;
-use super::log::SourceLog;
+use super::installation::Installation;
+use super::log::{SourceLog, header_of};
 use crate::stories::seconds;
 
 /// How often a fetch that waits looks for records.
@@ -57,14 +61,28 @@ pub struct Source {
     has_names: Cell<bool>,
     /// While this is set, the brokers close every connection.
     pub is_down: Cell<bool>,
+    /// Counts the times that they went down. No connection outlives that.
+    outages: Cell<u64>,
+    /// Whether a leader sends every consumer that understands it to the other broker.
+    pub redirects: Cell<bool>,
+    /// The batch at this offset is larger than any response may be.
+    pub oversized: Cell<Option<i64>>,
     pub tampering: RefCell<Option<Tampering>>,
     logs: Vec<RefCell<SourceLog>>,
+    /// The topic `_schemas` exists once this has a record.
+    schemas: RefCell<SourceLog>,
+    installation: RefCell<Installation>,
     /// The requests so far.
     pub requests: Cell<usize>,
 }
 
-/// A fetch session: what was asked of each partition, and the bounds that it was told.
-type Session = BTreeMap<i32, (FetchPartition, Option<(i64, i64)>)>;
+#[derive(Default)]
+struct Session {
+    /// The id by which the topic was named, or zero.
+    topic_id: Uuid,
+    /// What was asked of each partition, and the bounds that it was told.
+    partitions: BTreeMap<i32, (FetchPartition, Option<(i64, i64)>)>,
+}
 
 pub fn address(broker: i32) -> SocketAddr {
     ([10, 0, 9, 1 + broker as u8], 9092).into()
@@ -79,7 +97,12 @@ impl Source {
             is_topic_deleted: Cell::new(false),
             has_names: Cell::new(false),
             is_down: Cell::new(false),
+            outages: Cell::new(0),
+            redirects: Cell::new(false),
+            oversized: Cell::new(None),
             tampering: RefCell::new(None),
+            schemas: RefCell::default(),
+            installation: RefCell::default(),
             logs: (0..partitions).map(|_| RefCell::default()).collect(),
             requests: Cell::new(0),
         });
@@ -113,15 +136,45 @@ impl Source {
         self.logs[index as usize].borrow_mut()
     }
 
+    fn log_of(&self, topic: &str, index: i32) -> RefMut<'_, SourceLog> {
+        if topic == SCHEMAS_TOPIC { self.schemas.borrow_mut() } else { self.log(index) }
+    }
+
+    pub fn installation(&self) -> RefMut<'_, Installation> {
+        self.installation.borrow_mut()
+    }
+
+    pub fn register_schema(&self) {
+        let key = r#"{"keytype":"SCHEMA","subject":"orders-value","version":1,"magic":1}"#;
+        let value = r#"{"subject":"orders-value","version":1,"id":1,"schema":"\"int\""}"#;
+        self.schemas.borrow_mut().write_keyed(key, Some(value));
+    }
+
+    pub fn has_schemas(&self) -> bool {
+        self.schemas.borrow().end > 0
+    }
+
+    /// Takes both brokers away for `span`.
+    pub async fn stay_down(&self, span: Duration) {
+        self.outages.update(|count| count + 1);
+        self.is_down.set(true);
+        sim::sleep(span).await;
+        self.is_down.set(false);
+    }
+
     /// Deletes the topic, and after a while creates another with this many batches in each log.
     pub async fn recreate(&self, batches: usize) {
-        self.is_topic_deleted.set(true);
+        if self.is_topic_deleted.replace(true) {
+            return;
+        }
         sim::sleep(seconds(3)).await;
         self.topic_id.set(Uuid([self.topic_id.get().0[0] + 1; 16]));
         for index in self.partitions() {
             self.log(index).recreate();
             self.log(index).write(batches);
         }
+        let mut installation = self.installation();
+        (installation.committed, installation.share_start) = (None, None);
         self.is_topic_deleted.set(false);
     }
 
@@ -130,18 +183,6 @@ impl Source {
             Release::Modern => self.topic_id.get(),
             Release::WithoutTopicIds => Uuid::ZERO,
         }
-    }
-
-    /// The topic as an agent would read it, if it could.
-    pub fn describe(&self, settings: &[(&str, &str)]) -> Option<TopicOfSource> {
-        let settings = settings.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-        let topic = TopicOfSource {
-            name: TOPIC.into(),
-            id: Some(self.visible_id()).filter(|id| !id.is_zero()).map(|id| id.to_string()),
-            epochs: self.partitions().map(|index| self.log(index).epoch).collect(),
-            settings: Some(settings.collect()),
-        };
-        (!self.is_down.get() && !self.is_topic_deleted.get()).then_some(topic)
     }
 
     async fn listen(self: Rc<Source>, broker: i32) {
@@ -155,7 +196,8 @@ impl Source {
 
     async fn serve(self: Rc<Source>, broker: i32, stream: Stream) {
         let mut input = Vec::new();
-        let mut session = Session::new();
+        let mut session = Session::default();
+        let outages = self.outages.get();
         loop {
             let size = frame::frame_size(&input, frame::FRAME_BYTES_MAX).expect("a frame");
             let Some(size) = size.filter(|size| *size <= input.len()) else {
@@ -166,7 +208,7 @@ impl Source {
             let request = Vec::from_iter(input.drain(..size).skip(frame::SIZE_BYTES));
             self.requests.set(self.requests.get() + 1);
             let response = self.answer(broker, &request, &mut session).await;
-            if self.is_down.get() {
+            if self.is_down.get() || self.outages.get() != outages {
                 return;
             }
             stream.send(response);
@@ -174,33 +216,67 @@ impl Source {
     }
 
     async fn answer(&self, broker: i32, request: &[u8], session: &mut Session) -> Vec<u8> {
-        match header::parse_prefix(request).expect("a header").key {
-            key if key == api_versions::API.key => {
-                respond(&api_versions::API, request, &self.versions())
+        let prefix = header::parse_prefix(request).expect("a header");
+        if prefix.key == fetch::API.key {
+            let asked = decode(&fetch::API, request);
+            let response = self.fetch(broker, prefix.version, asked, session).await;
+            let mut offsets = session.partitions.values().map(|(asked, _)| asked.fetch_offset);
+            if offsets.any(|offset| Some(offset) == self.oversized.get()) {
+                return i32::MAX.to_be_bytes().into();
             }
-            key if key == metadata::API.key => {
-                respond(&metadata::API, request, &self.metadata(decode(&metadata::API, request)))
+            let mut bytes = respond(&fetch::API, request, &response);
+            if let Some(tamper) = &*self.tampering.borrow() {
+                tamper(&mut bytes);
             }
-            key if key == list_offsets::API.key => {
-                let response = self.log_starts(broker, decode(&list_offsets::API, request));
-                respond(&list_offsets::API, request, &response)
+            return bytes;
+        }
+        let mut served = self.served().into_iter().map(|(api, _)| api);
+        let Some(api) = served.find(|api| api.key == prefix.key) else {
+            panic!("a mirror has sent its source a request with the key {}", prefix.key)
+        };
+        let installation = self.installation.borrow();
+        match api.name {
+            "ApiVersions" => respond(api, request, &self.versions()),
+            "Metadata" => respond(api, request, &self.metadata(decode(api, request))),
+            "ListOffsets" => {
+                respond(api, request, &self.list_offsets(broker, decode(api, request)))
             }
-            key if key == fetch::API.key => {
-                let response = self.fetch(broker, decode(&fetch::API, request), session).await;
-                let mut bytes = respond(&fetch::API, request, &response);
-                if let Some(tamper) = &*self.tampering.borrow() {
-                    tamper(&mut bytes);
-                }
-                bytes
+            "DescribeConfigs" => {
+                respond(api, request, &installation.describe_configs(decode(api, request)))
             }
-            key => panic!("a mirror has sent its source a request with the key {key}"),
+            "ListGroups" => respond(api, request, &installation.list_groups(broker)),
+            "OffsetFetch" => {
+                respond(api, request, &installation.offset_fetch(decode(api, request)))
+            }
+            "DescribeGroups" => respond(api, request, &installation.describe_groups()),
+            "DescribeShareGroupOffsets" => respond(api, request, &installation.share_offsets()),
+            "DescribeAcls" => respond(api, request, &installation.describe_acls()),
+            "DescribeClientQuotas" => respond(api, request, &installation.describe_quotas()),
+            "DescribeUserScramCredentials" => respond(api, request, &installation.describe_users()),
+            name => unreachable!("{name} is served above"),
         }
     }
 
+    /// Each API with its highest version.
+    fn served(&self) -> [(&'static Api, i16); 12] {
+        [
+            (&api_versions::API, api_versions::API.max),
+            (&fetch::API, if self.release == Release::Modern { 17 } else { 12 }),
+            (&list_offsets::API, 6),
+            (&metadata::API, 11),
+            (&describe_configs::API, 4),
+            (&list_groups::API, 4),
+            (&offset_fetch::API, 7),
+            (&describe_groups::API, 5),
+            (&describe_share_group_offsets::API, 0),
+            (&describe_acls::API, 2),
+            (&describe_client_quotas::API, 1),
+            (&describe_user_scram_credentials::API, 0),
+        ]
+    }
+
     fn versions(&self) -> ApiVersionsResponse {
-        let fetch_max = if self.release == Release::Modern { 17 } else { 12 };
-        let ranges = [(&fetch::API, fetch_max), (&list_offsets::API, 6), (&metadata::API, 11)];
-        let api_keys = ranges.map(|(api, max_version)| ApiVersion {
+        let api_keys = self.served().map(|(api, max_version)| ApiVersion {
             api_key: api.key,
             min_version: api.min,
             max_version,
@@ -216,35 +292,58 @@ impl Source {
             port: address(node_id).port().into(),
             rack: None,
         });
-        let mut topic = MetadataResponseTopic { name: Some(TOPIC.into()), ..Default::default() };
-        if self.is_topic_deleted.get() {
-            topic.error_code = ErrorCode::UnknownTopicOrPartition;
-        } else {
-            topic.topic_id = self.visible_id();
-            for partition_index in self.partitions() {
-                let log = self.log(partition_index);
-                topic.partitions.push(MetadataResponsePartition {
-                    partition_index,
-                    leader_id: log.leader,
-                    leader_epoch: log.epoch,
-                    ..Default::default()
-                });
+        let topics = match request.topics {
+            Some(named) => {
+                named.iter().map(|it| self.describe(it.name.as_deref().unwrap())).collect()
             }
-        }
+            None => {
+                let mut all =
+                    Vec::from([TOPIC, OFFSETS_TOPIC, SCHEMAS_TOPIC].map(|it| self.describe(it)));
+                all.retain(|topic| topic.error_code.is_none());
+                all
+            }
+        };
         MetadataResponse {
             brokers: brokers.collect(),
             cluster_id: Some(self.cluster_id.borrow().clone()),
-            topics: vec![topic],
+            topics,
             ..Default::default()
         }
     }
 
+    fn describe(&self, name: &str) -> MetadataResponseTopic {
+        let mut topic = MetadataResponseTopic { name: Some(name.into()), ..Default::default() };
+        match name {
+            TOPIC if !self.is_topic_deleted.get() => {
+                topic.topic_id = self.visible_id();
+                for partition_index in self.partitions() {
+                    let log = self.log(partition_index);
+                    topic.partitions.push(MetadataResponsePartition {
+                        partition_index,
+                        leader_id: log.leader,
+                        leader_epoch: log.epoch,
+                        ..Default::default()
+                    });
+                }
+            }
+            SCHEMAS_TOPIC if self.has_schemas() => topic.partitions.push(Default::default()),
+            OFFSETS_TOPIC => {
+                let leader_id = if self.installation.borrow().lacks_coordinator { -1 } else { 0 };
+                topic
+                    .partitions
+                    .push(MetadataResponsePartition { leader_id, ..Default::default() });
+            }
+            _ => topic.error_code = ErrorCode::UnknownTopicOrPartition,
+        }
+        topic
+    }
+
     /// Why `broker` does not answer for a partition, whose epoch the client takes to be `epoch`.
-    fn refusal(&self, broker: i32, index: i32, epoch: i32) -> ErrorCode {
-        let log = self.log(index);
-        if self.is_topic_deleted.get() {
+    fn refusal(&self, broker: i32, topic: &str, index: i32, epoch: i32) -> ErrorCode {
+        let log = self.log_of(topic, index);
+        if topic == TOPIC && self.is_topic_deleted.get() {
             ErrorCode::UnknownTopicOrPartition
-        } else if epoch < log.epoch {
+        } else if (0..log.epoch).contains(&epoch) {
             ErrorCode::FencedLeaderEpoch
         } else if epoch > log.epoch {
             ErrorCode::UnknownLeaderEpoch
@@ -255,33 +354,40 @@ impl Source {
         }
     }
 
-    fn log_starts(&self, broker: i32, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    fn list_offsets(&self, broker: i32, mut request: ListOffsetsRequest) -> ListOffsetsResponse {
+        let topic = request.topics.pop().expect("a topic");
         let mut partitions = Vec::new();
-        for asked in request.topics.iter().flat_map(|topic| &topic.partitions) {
-            assert_eq!(asked.timestamp, list_offsets::EARLIEST);
+        for asked in &topic.partitions {
             let index = asked.partition_index;
-            let error_code = self.refusal(broker, index, asked.current_leader_epoch);
+            let error_code = self.refusal(broker, &topic.name, index, asked.current_leader_epoch);
+            let (start, end) = self.log_of(&topic.name, index).bounds();
             partitions.push(ListOffsetsPartitionResponse {
                 partition_index: index,
                 error_code,
-                offset: self.log(index).start,
+                offset: if asked.timestamp == list_offsets::EARLIEST { start } else { end },
                 ..Default::default()
             });
         }
-        let topics = vec![ListOffsetsTopicResponse { name: TOPIC.into(), partitions }];
+        let topics = vec![ListOffsetsTopicResponse { name: topic.name, partitions }];
         ListOffsetsResponse { topics, ..Default::default() }
     }
 
     async fn fetch(
         &self,
         broker: i32,
+        version: i16,
         request: FetchRequest,
         session: &mut Session,
     ) -> FetchResponse {
         assert_eq!((request.replica_id, request.replica_state.replica_id), (-1, -1));
         if request.session_epoch <= 0 {
-            session.clear();
+            *session = Session::default();
         }
+        let is_committed = request.isolation_level == 1;
+        let is_about_schemas = request.topics.iter().any(|topic| topic.topic == SCHEMAS_TOPIC);
+        let topic = if is_about_schemas { SCHEMAS_TOPIC } else { TOPIC };
+        session.topic_id = request.topics.first().map_or(session.topic_id, |it| it.topic_id);
+        let Session { topic_id, partitions: session } = session;
         for asked in request.topics.iter().flat_map(|topic| &topic.partitions) {
             let told = session.get(&asked.partition).and_then(|(_, told)| *told);
             session.insert(asked.partition, (asked.clone(), told));
@@ -291,8 +397,9 @@ impl Source {
         }
         let deadline = sim::elapsed() + Duration::from_millis(request.max_wait_ms as u64);
         let mut partitions = loop {
-            let answers =
-                Vec::from_iter(session.values().map(|(asked, _)| self.read(broker, asked)));
+            let answers = Vec::from_iter(
+                session.values().map(|(asked, _)| self.read(broker, topic, asked, is_committed)),
+            );
             if answers.iter().any(has_news) || sim::elapsed() >= deadline {
                 break answers;
             }
@@ -303,25 +410,38 @@ impl Source {
             let bounds = (answer.log_start_offset, answer.high_watermark);
             told.replace(bounds) != Some(bounds) || has_news(answer)
         });
-        // A session that has named the topic by its id stays with the topic of that id.
-        let topic_id = if self.release == Release::Modern { Uuid([1; 16]) } else { Uuid::ZERO };
-        if topic_id != self.visible_id() {
-            for answer in &mut partitions {
+        for answer in &mut partitions {
+            // A session that has named the topic by its id stays with the topic of that id.
+            if !topic_id.is_zero() && *topic_id != self.visible_id() {
                 *answer = refused(answer.partition_index, ErrorCode::UnknownTopicId);
+            } else if self.redirects.get() && version >= 11 && answer.error_code.is_none() {
+                answer.preferred_read_replica = 1 - broker;
+                answer.records = None;
             }
         }
-        let responses = vec![FetchableTopicResponse { topic: TOPIC.into(), topic_id, partitions }];
+        let responses =
+            vec![FetchableTopicResponse { topic: topic.into(), topic_id: *topic_id, partitions }];
         FetchResponse { session_id: 1, responses, ..Default::default() }
     }
 
-    fn read(&self, broker: i32, asked: &FetchPartition) -> PartitionData {
+    fn read(
+        &self,
+        broker: i32,
+        topic: &str,
+        asked: &FetchPartition,
+        is_committed: bool,
+    ) -> PartitionData {
         let FetchPartition { partition: index, fetch_offset, last_fetched_epoch, .. } = *asked;
-        let refusal = self.refusal(broker, index, asked.current_leader_epoch);
+        let refusal = self.refusal(broker, topic, index, asked.current_leader_epoch);
         if !refusal.is_none() {
             return refused(index, refusal);
         }
-        let log = self.log(index);
+        let log = self.log_of(topic, index);
+        let (aborted, last_stable_offset) =
+            if is_committed { log.transactions(fetch_offset) } else { (Vec::new(), log.end) };
         let mut answer = PartitionData {
+            aborted_transactions: Some(aborted),
+            last_stable_offset,
             partition_index: index,
             high_watermark: log.end,
             log_start_offset: log.start,
@@ -340,6 +460,8 @@ impl Source {
             return refused(index, ErrorCode::OffsetOutOfRange);
         }
         let batches = log.batches_from(fetch_offset).take(BATCHES_PER_FETCH);
+        let end = self.oversized.get().unwrap_or(last_stable_offset);
+        let batches = batches.take_while(|batch| header_of(batch).base_offset < end);
         answer.records = Some(batches.flatten().copied().collect());
         answer
     }
