@@ -59,7 +59,8 @@ enum Part {
 /// Runs the parts.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let has = |part| arguments.parts.contains(&part);
-    let shop = install::mirror(workspace, &Kafka::fetch(workspace)?)?;
+    let shop = install::mirror(workspace, &Kafka::fetch_streams(workspace)?)?;
+    Kafka::fetch(workspace)?;
     for release in arguments.releases.iter().filter(|_| has(Part::Releases)) {
         Kafka::fetch_version(workspace, release)?;
     }

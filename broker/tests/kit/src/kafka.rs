@@ -72,6 +72,11 @@ impl Kafka {
         Self::fetch_jars(workspace, "mirror-maker", MIRROR_MAKER_VERSION, &["connect-mirror"])
     }
 
+    /// Like [`Kafka::fetch`], but for the jars of the clients and of Kafka Streams.
+    pub fn fetch_streams(workspace: &Workspace) -> Result<Self, Failure> {
+        Self::fetch_jars(workspace, "streams", VERSION, &["kafka-streams"])
+    }
+
     fn fetch_jars(
         workspace: &Workspace,
         name: &str,

@@ -106,7 +106,8 @@ impl Installation<'_> {
         for line in [
             "topic create shop-sales --partitions 3",
             "topic create shop-jobs --partitions 1",
-            "topic create shop-totals _schemas --partitions 1 --config cleanup.policy=compact",
+            "topic create shop-totals --partitions 1 --config cleanup.policy=compact",
+            "topic create _schemas --partitions 1 --config cleanup.policy=compact",
             &format!("user add shop --password-file {}", password.display()),
             &format!("acl add {shop} --topic shop- --group shop- --transactional-id shop-"),
             &format!("acl add --deny-principal User:shop {secrets}"),
