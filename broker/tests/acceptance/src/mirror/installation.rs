@@ -13,6 +13,7 @@ use crate::cluster::harness::{require, words};
 use crate::promises::Promises;
 
 const WAY_BACK_SETTINGS: &str = "broker/examples/mirror-maker/back-to-kafka.properties";
+const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 /// A schema in `_schemas`, as Confluent's registry writes it, with `=` after its key.
 const SCHEMA: &str = concat!(
     r#"{"keytype":"SCHEMA","subject":"shop-sales-value","version":1,"magic":1}="#,
@@ -28,8 +29,11 @@ const FIRST_RUNS_LAST_JOB: usize = 99;
 struct Installation<'a> {
     tools: &'a Tools<'a>,
     source: Source<'a>,
-    /// The Ringlog's listener for the operator.
+    /// The Ringlog's listener without a login, and that with one.
     target: String,
+    secured: String,
+    /// The operator's properties file.
+    operator: String,
     /// The applications' properties file.
     login: String,
 }
@@ -39,23 +43,28 @@ pub fn run(tools: &Tools<'_>, promises: &mut Promises) -> Result<(), Failure> {
     let source = Source::start(tools, SourcePlan::SINGLE)?;
     let folder = TemporaryFolder::new(tools.workspace.work(), "target")?;
     let (server, secured) = start_target(tools, &source, &folder)?;
-    let login = format!(
-        "{}sasl.mechanism=SCRAM-SHA-512\nstate.dir={}/state\nsasl.jaas.config=org.apache.kafka.\
-         common.security.scram.ScramLoginModule required username=\"shop\" password=\"sesame\";\n",
-        source.tls_settings(),
-        folder.path().display()
-    );
-    let login = folder.write("shop.properties", login).display().to_string();
-    let installation = Installation { tools, source, target: server.address.to_string(), login };
+    let [login, operator] = ["shop", "operator"].map(|user| {
+        let settings = format!(
+            "{}sasl.mechanism=SCRAM-SHA-512\nstate.dir={}/state\nsasl.jaas.config={SCRAM} \
+             username=\"{user}\" password=\"sesame\";\n",
+            source.tls_settings(),
+            folder.path().display()
+        );
+        folder.write(user, settings).display().to_string()
+    });
+    let target = server.address.to_string();
+    let password = folder.write("password", "sesame");
+    tools.ringlog(&target, &format!("user add operator --password-file {}", password.display()))?;
+    let installation = Installation { tools, source, target, secured, operator, login };
     installation.fill_source(&folder)?;
 
     let at_kafka = installation.source.secured_address().to_string();
     let before = installation.run_applications(&at_kafka, 0, FIRST_RUNS_LAST_JOB)?;
     installation.move_in(&folder)?;
     installation.mark_cut_over()?;
-    let after = installation.run_applications(&secured, 1, 2 * SALES_PER_RUN - 1)?;
+    let after = installation.run_applications(&installation.secured, 1, 2 * SALES_PER_RUN - 1)?;
     judge_applications(&before, &after, promises);
-    installation.judge_access(&secured, promises)?;
+    installation.judge_access(promises)?;
     installation.go_back(&folder, promises)
 }
 
@@ -72,7 +81,7 @@ fn start_target(
         &format!("ssl.keystore.location={}", source.key_file()),
         "sasl.enabled.mechanisms=SCRAM-SHA-512",
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "super.users=User:ANONYMOUS",
+        "super.users=User:ANONYMOUS;User:operator",
         "group.initial.rebalance.delay.ms=0",
     ];
     let arguments = ["--mirror-configs", &source::login_file(tools.workspace)?];
@@ -95,11 +104,11 @@ fn judge_applications(before: &str, after: &str, promises: &mut Promises) {
 
 impl Installation<'_> {
     fn at_target(&self, line: &str) -> Result<String, Failure> {
-        self.tools.ringlog(&self.target, line)
+        self.tools.ringlog(&self.secured, &format!("{line} --command-config {}", self.operator))
     }
 
     fn fill_source(&self, folder: &TemporaryFolder) -> Result<(), Failure> {
-        let password = folder.write("password", "sesame");
+        let password = folder.path().join("password");
         let shop = "--allow-principal User:shop --resource-pattern-type prefixed --operation All";
         let secrets = "--topic shop-secret --resource-pattern-type prefixed --operation All";
         let at = &self.source.bootstrap();
@@ -148,9 +157,9 @@ impl Installation<'_> {
         self.at_target(&format!("group reset cut-over --to-latest --yes{flags}")).map(drop)
     }
 
-    fn judge_access(&self, secured: &str, promises: &mut Promises) -> Result<(), Failure> {
+    fn judge_access(&self, promises: &mut Promises) -> Result<(), Failure> {
         let line = format!("topic create shop-secret-plans --command-config {}", self.login);
-        let code = self.tools.ringlog_command(secured, &line).output()?.status.code();
+        let code = self.tools.ringlog_command(&self.secured, &line).output()?.status.code();
         let found = format!("exit code {code:?}");
         promises.row("a topic that the source denies", found, "refused".into(), code == Some(5));
         let quotas = self.at_target("quota list")?.matches("7654321").count();
