@@ -40,6 +40,8 @@ const SETTINGS: &[&str] = &[
 const LATE_SPAN: Duration = Duration::from_secs(5);
 /// From this attempt on, the operator repairs everything, and no accident happens.
 const CAREFUL_ATTEMPT: usize = 3;
+/// After this time, the coordinator has removed a silent member.
+const SESSION_SPAN: Duration = Duration::from_mins(1);
 /// No seed takes this long, unless `promote` waits for ever.
 const SEED_SPAN_MAX: Duration = Duration::from_mins(15);
 
@@ -55,6 +57,8 @@ struct Move {
     mirrored: Rc<Mirrored>,
     /// Whether the source may lose records that it has served.
     loses_records: bool,
+    /// Whether `promote` runs.
+    is_late: bool,
 }
 
 async fn exercise(story: Story) {
@@ -72,7 +76,7 @@ async fn exercise(story: Story) {
         source.installation().settings.extend(compaction);
     }
     let mirrored = Rc::new(Mirrored::new(story, source));
-    let run = Move { mirrored, loses_records: random.percent(40) };
+    let run = Move { mirrored, loses_records: random.percent(40), is_late: false };
     for _ in 0..random.index(30) {
         run.write();
     }
@@ -86,10 +90,13 @@ async fn exercise(story: Story) {
         let is_careful = attempt >= CAREFUL_ATTEMPT;
         if !is_careful {
             run.have_trial().await;
+        } else if attempt > CAREFUL_ATTEMPT {
+            // A trial consumer that a crash has cut off keeps its group from being deleted.
+            sim::sleep(SESSION_SPAN).await;
         }
         let left_out = run.repair(attempt).await;
         if !is_careful {
-            sim::spawn(run.clone().have_late_accidents());
+            sim::spawn(Move { is_late: true, ..run.clone() }.have_late_accidents());
         }
         let line = format!("promote old --yes {left_out}");
         let mut outcome = run.mirrored.command(&line).await;
@@ -232,7 +239,9 @@ impl Move {
             }
             26 => {
                 source.installation().settings.insert("retention.ms", "7");
-                sim::sleep(seconds(random.pick(&[1, 12]))).await;
+                let span = seconds(random.pick(&[1, 12]));
+                // A promotion rightly takes a value that the source still has.
+                sim::sleep(if self.is_late { seconds(1) } else { span }).await;
                 source.installation().settings.remove("retention.ms");
             }
             27 => {
