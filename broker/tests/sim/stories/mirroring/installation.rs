@@ -44,8 +44,11 @@ pub struct Installation {
 
 impl Installation {
     pub fn describe_configs(&self, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-        let mut settings =
-            BTreeMap::from([("cleanup.policy", "delete"), ("delete.retention.ms", "86400000")]);
+        let mut settings = BTreeMap::from([
+            ("cleanup.policy", "delete"),
+            ("delete.retention.ms", "86400000"),
+            ("retention.ms", "-1"),
+        ]);
         settings.extend(&self.settings);
         let configs = settings.iter().map(|(&name, &value)| {
             let is_own = self.settings.contains_key(name);

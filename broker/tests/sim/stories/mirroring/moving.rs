@@ -161,8 +161,12 @@ impl Move {
 
     async fn have_late_accidents(self) {
         let mut random = sim::random();
-        if random.percent(70) {
-            self.have_accidents(LATE_SPAN.mul_f64(random.pick(&[0.1, 0.5, 1.0]))).await;
+        // Among other accidents, these two would seldom be the only reason to wait.
+        let end = self.source().log(0).end;
+        match random.below(6) {
+            0 | 1 => return self.read_without_commit().await,
+            2 => return self.lose_coordinator(end).await,
+            _ => self.have_accidents(LATE_SPAN.mul_f64(random.pick(&[0.1, 0.5, 1.0]))).await,
         }
         if random.percent(10) {
             self.delete_copy().await;
@@ -231,12 +235,7 @@ impl Move {
             14..20 => source.installation().committed = Some(position),
             20..22 => source.installation().share_start = Some(position),
             22..24 => self.read_without_commit().await,
-            24..26 => {
-                source.installation().committed = Some(position);
-                source.installation().lacks_coordinator = true;
-                sim::sleep(seconds(random.pick(&[2, 30]))).await;
-                source.installation().lacks_coordinator = false;
-            }
+            24..26 => self.lose_coordinator(position).await,
             26 => {
                 source.installation().settings.insert("retention.ms", "7");
                 let span = seconds(random.pick(&[1, 12]));
@@ -266,6 +265,15 @@ impl Move {
         let lost = sim::random().range(1..5) as usize;
         source.log(index).rewrite(lost, sim::random().percent(70));
         source.stay_down(seconds(1)).await;
+    }
+
+    /// The group commits, and its coordinator goes down before the mirror can have seen that.
+    async fn lose_coordinator(&self, committed: i64) {
+        let source = self.source();
+        source.installation().committed = Some(committed);
+        source.installation().lacks_coordinator = true;
+        sim::sleep(seconds(sim::random().pick(&[2, 30]))).await;
+        source.installation().lacks_coordinator = false;
     }
 
     /// A member reads all records, and commits only as it leaves.
