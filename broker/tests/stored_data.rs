@@ -222,17 +222,18 @@ fn write_sample(sample: &Path, release: Release) {
 
 fn write_node(folder: &Path, release: Release, signal: Signal) {
     let mut node = Node::start(folder);
-    // The mirror comes first, because it makes the cluster replace its earlier producer ids.
-    if release >= HAS_MIRRORS {
-        write_mirror(&node);
-    }
     write_definitions(&node);
-    write_records(&node);
-    write_transactions(&node);
-    write_groups(&node);
+    // After a mirror, new schemas get ids above a million.
     if release >= HAS_REGISTRY {
         write_schemas(&node);
     }
+    // The mirror comes next, because it makes the cluster replace its earlier producer ids.
+    if release >= HAS_MIRRORS {
+        write_mirror(&node);
+    }
+    write_records(&node);
+    write_transactions(&node);
+    write_groups(&node);
     if release >= HAS_SHARD_MOVES {
         node.cli.out("cluster move-to-shard orders 0 1");
         node.cli.out("cluster move-to-shard orders 1 1");
