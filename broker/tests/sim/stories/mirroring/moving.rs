@@ -176,7 +176,7 @@ impl Move {
     async fn delete_copy(&self) {
         let story = &self.mirrored.story;
         if story.image().topic_named(TOPIC).is_some() {
-            let request = requests::delete_topics(&[TOPIC.into()], 5000);
+            let request = requests::delete_topics(&[TOPIC], 5000);
             story.order::<DeleteTopicsResponse>(&delete_topics::API, request).await;
         }
     }
