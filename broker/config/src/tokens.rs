@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::error::{InvalidValue, invalid};
 use crate::web;
 
-/// How long an identity provider may take. This is Kafka's `sasl.login.retry.backoff.max.ms`.
+/// How long an identity provider may take. A mirror waits as long for its source.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most bytes of its response.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
