@@ -4,6 +4,7 @@
 use serde_json::Value;
 
 use crate::common::cli::Cli;
+use crate::common::client::Topic;
 use crate::common::process::Launch;
 use crate::common::wait_until;
 use crate::mirroring::{await_status, create, start, start_source, status};
@@ -52,10 +53,10 @@ fn the_way_back_is_complete_once_the_source_has_each_new_record() {
     // Each side has deleted more than the other in turn.
     new.feed("produce orders", b"f\n");
     old.feed("produce orders", b"f\n");
-    for (cli, offset) in [(&old, 4), (&new, 5)] {
-        cli.out(&format!("topic delete-records orders --before-offset {offset} --yes"));
-        assert_eq!(differences(&new), [""; 0]);
-    }
+    old.out("topic delete-records orders --before-offset 4 --yes");
+    assert_differs(&new, "has 1 new record here that the source has already deleted");
+    new.out("topic delete-records orders --before-offset 5 --yes");
+    assert_eq!(differences(&new), [""; 0]);
     old.feed("produce orders", b"forgotten\n");
     assert_differs(&new, "has 1 further record in the source");
 }
@@ -125,4 +126,17 @@ fn the_defaults_of_the_source_are_released_and_nothing_else() {
     wait_until("the release", || own_settings() == kept);
     assert!(new.out("mirror release-defaults old --yes").ends_with("released 1 setting\n"));
     assert!(new.out("mirror release-defaults old --yes").starts_with("No setting"));
+}
+
+#[test]
+fn an_open_transaction_does_not_hide_the_records_behind_it() {
+    let (_source, old) = start_source();
+    let (target, new) = start();
+    create(&new, &old);
+    new.out("mirror promote old --yes");
+    let topic = Topic { name: "orders".into(), id: Default::default() };
+    let mut producer = crate::transactions::init(&target, "killed");
+    assert!(producer.produce(&target, 12, &topic, 0, "undecided").is_none());
+    new.feed("produce orders", b"d\n");
+    assert_differs(&new, "a transaction is open here at offset 3");
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::mirror::{MirrorChange, TopicOfSource, TopicPhase, TopicProgress};
+use ringlog_metadata::mirror::{
+    FOLLOWED_SETTINGS, MirrorChange, TopicOfSource, TopicPhase, TopicProgress, followed_settings,
+};
 
 use crate::status::{MirrorStatus, TopicStatus};
 
@@ -62,10 +64,18 @@ pub fn must_follow(status: &MirrorStatus, source: &TopicOfSource) -> bool {
     let Some(topic) = status.topics.get(&source.name) else {
         return !status.mirror.is_ending || status.is_draining();
     };
-    let differs = |(name, value): (&String, &String)| topic.entry.settings.get(name) != Some(value);
     let has_changed = source.epochs.len() > topic.partitions.len()
-        || source.settings.iter().flatten().any(differs);
+        || (source.settings.is_some() && !has_settings_of(topic, source));
     has_changed && topic.phase().copies() && is_same_topic(topic, source)
+}
+
+/// Whether a copy has the settings of its source, and none that the source has lost. Only a limit
+/// for flushes stays.
+fn has_settings_of(topic: &TopicStatus, source: &TopicOfSource) -> bool {
+    let wanted = followed_settings(source.settings.as_ref());
+    let present = &topic.entry.settings;
+    let mut names = FOLLOWED_SETTINGS.into_iter().chain(wanted.keys().map(String::as_str));
+    names.all(|name| present.get(name) == wanted.get(name))
 }
 
 /// Whether a planned promotion has to wait until this topic of the source is followed. That of the

@@ -185,11 +185,14 @@ impl PartitionPair<'_> {
         let mut own = self.open_here(here, self.cut)?;
         let mut theirs = self.open(source, source_leader, self.cut).map_err(explain)?;
         // Retention moves the two starts at different times.
+        let mut expired = 0;
         if theirs.is_trimmed
             && let Some(first) = theirs.peek(source).map_err(explain)?
-            && own.skip_to(here, first.content)?.is_none()
         {
-            own = self.open_here(here, self.cut)?;
+            match own.skip_to(here, first.content)? {
+                Some(skipped) => expired = skipped,
+                None => own = self.open_here(here, self.cut)?,
+            }
         }
         let mut is_aligned = !own.is_trimmed;
         let mut surplus = 0;
@@ -209,10 +212,18 @@ impl PartitionPair<'_> {
             // This cluster has deleted all its new records, so only their number is left.
             surplus = surplus.saturating_sub((self.own_end - self.cut).max(0) as usize);
         }
-        Ok((surplus > 0).then(|| {
+        let mut found = Vec::new();
+        if expired > 0 {
+            let records = counted(expired, "new record", "new records");
+            found.push(format!("has {records} here that the source has already deleted"));
+        }
+        if surplus > 0 {
             let records = counted(surplus, "further record", "further records");
-            format!("has {records} in the source, from a producer or repeated by MirrorMaker")
-        }))
+            found.push(format!(
+                "has {records} in the source, from a producer or repeated by MirrorMaker"
+            ));
+        }
+        Ok((!found.is_empty()).then(|| found.join(", and ")))
     }
 
     /// Each key has to have the same latest record.

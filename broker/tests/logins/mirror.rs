@@ -145,3 +145,23 @@ fn a_mirror_takes_the_next_token_from_its_file() {
     trial.at_source("produce orders");
     wait_until("the record", || new.out("consume orders") == "a\n");
 }
+
+#[test]
+fn an_identity_provider_that_hangs_is_named_and_holds_up_nothing_else() {
+    // The kernel accepts the connection, and nobody answers.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let trial = Trial::start(&Provider::new());
+    let new = Cli(trial.target.address.to_string());
+    let url = format!("http://{}/token", silent.local_addr().unwrap());
+    trial.write_login("mirror", &url, "clientId=mirror clientSecret=secret");
+    let line = trial.create_line();
+    std::thread::scope(|scope| {
+        scope.spawn(|| new.fails(&line, 2, "the identity provider gives no token: timeout"));
+        let (mut request, _) = silent.accept().unwrap();
+        new.out("topic create own --partitions 2");
+        new.feed("produce own", b"a\n");
+        assert_eq!(new.out("consume own"), "a\n");
+        // The connection has to stay open until the mirror gives up.
+        _ = std::io::copy(&mut request, &mut std::io::sink());
+    });
+}

@@ -42,10 +42,6 @@ const WORD_BYTES_MAX: usize = 64;
 /// Ringlog clusters that mirror each other use different ranges.
 const RANGES_SKIPPED_MAX: i64 = 1024;
 
-/// The settings of a topic whose source does not tell its own. They delete nothing.
-const CAUTIOUS_SETTINGS: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
-
 type Settings = BTreeMap<String, String>;
 type Decision = Result<Vec<MetadataRecord>, MetadataError>;
 
@@ -367,7 +363,7 @@ impl Controller {
             (true, true) => TopicPhase::Draining,
             (true, false) => return refuse(ErrorCode::InvalidRequest, "The mirror has ended."),
         };
-        let settings = self.followed_settings(source.settings.as_ref());
+        let settings = mirror::followed_settings(source.settings.as_ref());
         let configs = settings.iter().map(|(name, value)| CreatableTopicConfig {
             name: name.clone(),
             value: Some(value.clone()),
@@ -407,7 +403,7 @@ impl Controller {
             return refuse(ErrorCode::InconsistentTopicId, "It no longer follows this source.");
         }
         if let Some(settings) = &source.settings {
-            let settings = self.followed_settings(Some(settings));
+            let settings = mirror::followed_settings(Some(settings));
             let borrowed = settings.iter().map(|(name, value)| (&**name, &**value)).collect();
             topic_config::check(self.config_sources(), &borrowed)
                 .map_err(|error| MetadataError::new(ErrorCode::InvalidConfig, error))?;
@@ -426,18 +422,6 @@ impl Controller {
             self.grow(&request, self.image().partition_count(), records)?;
         }
         Ok(())
-    }
-
-    /// The settings of a mirror topic. A value that is invalid here is left out.
-    fn followed_settings(&self, of_source: Option<&Settings>) -> Settings {
-        let cautious = CAUTIOUS_SETTINGS.map(|(name, value)| (name.into(), value.into()));
-        let mut settings = Settings::from(cautious);
-        for (name, value) in of_source.into_iter().flatten() {
-            if mirror::is_followed(name, value) {
-                settings.insert(name.clone(), value.clone());
-            }
-        }
-        settings
     }
 
     /// Keeps a client's change of settings away from what mirrors own. `next` gets the state of the

@@ -68,6 +68,10 @@ pub const FOLLOWED_SETTINGS: [&str; 13] = [
 /// source without one does not weaken what this cluster's operator has chosen.
 pub const FLUSH_SETTINGS: [&str; 2] = ["flush.messages", "flush.ms"];
 
+/// What a copy has where its source tells no value. These settings delete nothing.
+const CAUTIOUS_SETTINGS: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+
 /// The most bytes in the value of a followed setting. A valid value is far shorter.
 const VALUE_BYTES_MAX: usize = 64;
 
@@ -243,6 +247,17 @@ pub fn is_followed(setting: &str, value: &str) -> bool {
     let known = topic_config::find(setting).filter(|_| is_listed);
     value.len() <= VALUE_BYTES_MAX
         && known.is_some_and(|known| check_value(setting, known.kind, value).is_ok())
+}
+
+/// The settings of a copy whose source has these. A value that is invalid here is left out.
+pub fn followed_settings(of_source: Option<&BTreeMap<String, String>>) -> BTreeMap<String, String> {
+    let mut settings = BTreeMap::from(CAUTIOUS_SETTINGS.map(|(name, it)| (name.into(), it.into())));
+    for (name, value) in of_source.into_iter().flatten() {
+        if is_followed(name, value) {
+            settings.insert(name.clone(), value.clone());
+        }
+    }
+    settings
 }
 
 impl MetadataImage {

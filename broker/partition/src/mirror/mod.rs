@@ -42,7 +42,8 @@ pub const TRUST_MS: i64 = 2000;
 /// A transient problem is reported once it has lasted this many milliseconds. That is longer than
 /// Kafka needs to replace a leader that has died.
 const PATIENCE_MS: i64 = 20_000;
-/// For how many milliseconds a source may send nothing before its end, as while it reads a bucket.
+/// For how many milliseconds a source may send nothing before its end. Kafka answers without
+/// records after 500 while it reads a bucket. A later batch takes the report back.
 const SILENCE_MS_MAX: i64 = 10_000;
 
 /// What the leader needs next.

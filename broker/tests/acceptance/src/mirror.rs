@@ -79,7 +79,10 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
                     releases::run(tools, release, &mut promises)?;
                 }
             }
-            Part::Installation => installation::run(tools, &mut promises)?,
+            Part::Installation => {
+                installation::run(tools, &mut promises)?;
+                installation::move_user_from_zookeeper(tools, &mut promises)?;
+            }
             Part::Faults => faults::run(tools, &mut promises)?,
             Part::Speed => speed::run(tools, arguments.rounds, &mut promises)?,
             Part::Link => link::run(tools, &mut promises)?,

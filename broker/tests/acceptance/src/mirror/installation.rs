@@ -29,6 +29,7 @@ const FIRST_RUNS_LAST_JOB: usize = 99;
 struct Installation<'a> {
     tools: &'a Tools<'a>,
     source: Source<'a>,
+    _server: Server,
     /// The Ringlog's listener without a login, and that with one.
     target: String,
     secured: String,
@@ -40,22 +41,8 @@ struct Installation<'a> {
 
 pub fn run(tools: &Tools<'_>, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "installation";
-    let source = Source::start(tools, SourcePlan::SINGLE)?;
     let folder = TemporaryFolder::new(tools.workspace.work(), "target")?;
-    let (server, secured) = start_target(tools, &source, &folder)?;
-    let [login, operator] = ["shop", "operator"].map(|user| {
-        let settings = format!(
-            "{}sasl.mechanism=SCRAM-SHA-512\nstate.dir={}/state\nsasl.jaas.config={SCRAM} \
-             username=\"{user}\" password=\"sesame\";\n",
-            source.tls_settings(),
-            folder.path().display()
-        );
-        folder.write(user, settings).display().to_string()
-    });
-    let target = server.address.to_string();
-    let password = folder.write("password", "sesame");
-    tools.ringlog(&target, &format!("user add operator --password-file {}", password.display()))?;
-    let installation = Installation { tools, source, target, secured, operator, login };
+    let installation = Installation::start(tools, SourcePlan::SINGLE, &folder)?;
     installation.fill_source(&folder)?;
 
     let at_kafka = installation.source.secured_address().to_string();
@@ -66,6 +53,26 @@ pub fn run(tools: &Tools<'_>, promises: &mut Promises) -> Result<(), Failure> {
     judge_applications(&before, &after, promises);
     installation.judge_access(promises)?;
     installation.go_back(&folder, promises)
+}
+
+/// A user moves from a Kafka on ZooKeeper, with the keys that `kafka-configs` prints.
+pub fn move_user_from_zookeeper(tools: &Tools<'_>, promises: &mut Promises) -> Result<(), Failure> {
+    let folder = TemporaryFolder::new(tools.workspace.work(), "target")?;
+    let plan = SourcePlan { release: "2.8.2", ..SourcePlan::SINGLE };
+    let installation = Installation::start(tools, plan, &folder)?;
+    let source = &installation.source;
+    tools.ringlog(&source.bootstrap(), "topic create shop-sales --partitions 1")?;
+    source.configure_users(
+        "--alter --entity-name shop --add-config SCRAM-SHA-512=[password=sesame]",
+    )?;
+    let users = folder.write("users", source.configure_users("--describe")?);
+    installation.at_target(&format!("mirror create old --topics .* {}", source.flags()?))?;
+    installation
+        .at_target(&format!("mirror copy-access old --yes --users-from {}", users.display()))?;
+    let line = format!("topic list --command-config {}", installation.login);
+    let logs_in = tools.ringlog(&installation.secured, &line).is_ok();
+    promises.exactly("users from ZooKeeper who log in with their password", logs_in.into(), 1);
+    Ok(())
 }
 
 /// Starts a Ringlog with TLS, SCRAM and ACLs. Returns it with the applications' address.
@@ -102,7 +109,31 @@ fn judge_applications(before: &str, after: &str, promises: &mut Promises) {
     promises.note("jobs that it has got again", before.intersection(&after).count().to_string());
 }
 
-impl Installation<'_> {
+impl<'a> Installation<'a> {
+    /// Starts a source, and a Ringlog that has only its operator.
+    fn start(
+        tools: &'a Tools<'a>,
+        plan: SourcePlan<'a>,
+        folder: &TemporaryFolder,
+    ) -> Result<Installation<'a>, Failure> {
+        let source = Source::start(tools, plan)?;
+        let (server, secured) = start_target(tools, &source, folder)?;
+        let [login, operator] = ["shop", "operator"].map(|user| {
+            let settings = format!(
+                "{}sasl.mechanism=SCRAM-SHA-512\nstate.dir={}/state\nsasl.jaas.config={SCRAM} \
+                 username=\"{user}\" password=\"sesame\";\n",
+                source.tls_settings(),
+                folder.path().display()
+            );
+            folder.write(user, settings).display().to_string()
+        });
+        let target = server.address.to_string();
+        let password = folder.write("password", "sesame");
+        let line = format!("user add operator --password-file {}", password.display());
+        tools.ringlog(&target, &line)?;
+        Ok(Installation { tools, source, _server: server, target, secured, operator, login })
+    }
+
     fn at_target(&self, line: &str) -> Result<String, Failure> {
         self.tools.ringlog(&self.secured, &format!("{line} --command-config {}", self.operator))
     }

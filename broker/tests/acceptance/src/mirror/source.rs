@@ -153,6 +153,13 @@ impl<'a> Source<'a> {
         Ok(format!("--source {address} --source-config {file}"))
     }
 
+    /// Runs `kafka-configs` on the users in ZooKeeper, and returns what it prints.
+    pub fn configure_users(&self, flags: &str) -> Result<String, Failure> {
+        let zookeeper = self.address(1, Port::Quorum);
+        let line = format!("--zookeeper {zookeeper} --entity-type users {flags}");
+        process::output_of(self.kafka.tool("kafka.admin.ConfigCommand").args(words(&line)))
+    }
+
     pub fn release(&self) -> &str {
         self.plan.release
     }

@@ -406,3 +406,14 @@ fn a_tombstone_that_is_gone_before_the_next_fetch_makes_a_check_void() {
         mirrored.await_problem("other records").await;
     });
 }
+
+#[test]
+fn a_setting_that_the_source_no_longer_tells_leaves_the_copy() {
+    tell(Modern, async |mirrored| {
+        mirrored.create(&[("max.message.bytes", "5000")]).await;
+        mirrored.source.installation().settings.clear();
+        let story = &mirrored.story;
+        let is_gone = || story.image().topic_config(TOPIC, "max.message.bytes").is_none();
+        story.wait_until("the setting is gone", is_gone).await;
+    });
+}
