@@ -20,6 +20,7 @@ use ringlog_tools::quota::QuotaArgs;
 use ringlog_tools::schema::SchemaArgs;
 use ringlog_tools::settings::{LogLevelArgs, SettingsArgs};
 use ringlog_tools::topic::TopicArgs;
+use ringlog_tools::traffic::{ClientArgs, TopArgs};
 use ringlog_tools::transaction::TransactionArgs;
 use ringlog_tools::user::UserArgs;
 
@@ -84,6 +85,10 @@ pub enum Command {
     Consume(ConsumeArgs),
     /// List, describe, reset and delete consumer groups
     Group(GroupArgs),
+    /// Show the busiest users, client ids, topics and partitions of the last seconds
+    Top(TopArgs),
+    /// List the connections of clients
+    Client(ClientArgs),
     /// List, show, register and check schemas, or import another schema registry
     Schema(SchemaArgs),
     /// Show and change the settings of a broker, the cluster, a topic or a group
@@ -101,7 +106,7 @@ pub enum Command {
     /// The child process in which schemas are parsed and applied
     #[command(hide = true, name = ringlog_schemas::COMMAND)]
     SchemaWorker,
-    /// Show the health of a cluster, balance it, or take a broker out of it
+    /// Show the health and the capacity of a cluster, move partitions, or take a broker out of it
     Cluster(ClusterArgs),
     /// Keep a live copy of another Kafka cluster with the same offsets, and switch to it
     Mirror(Box<MirrorArgs>),

@@ -31,7 +31,7 @@ use ringlog_shard::cgroup::CgroupLimits;
 use ringlog_shard::placement::Cpus;
 use ringlog_tools::{
     acl, cluster, consume, group, kafka_script, local, log, output, probe, produce, quota, restore,
-    schema, settings, topic, transaction, user,
+    schema, settings, topic, traffic, transaction, user,
 };
 use rustix::process::{Signal, set_parent_process_death_signal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -68,6 +68,8 @@ fn main() -> ExitCode {
         Some(Command::Produce(args)) => Ok(run_tool(|_| produce::run(&args))),
         Some(Command::Consume(args)) => Ok(run_tool(|_| consume::run(&args))),
         Some(Command::Group(args)) => Ok(run_tool(|out| group::run(&args, out))),
+        Some(Command::Top(args)) => Ok(run_tool(|out| traffic::run_top(&args, out))),
+        Some(Command::Client(args)) => Ok(run_tool(|out| traffic::run_client(&args, out))),
         Some(Command::Schema(args)) => Ok(run_tool(|_| schema::run(&args))),
         Some(Command::Settings(args)) => Ok(run_tool(|out| settings::run(&args, out))),
         Some(Command::LogLevel(args)) => Ok(run_tool(|out| settings::run_log_level(&args, out))),

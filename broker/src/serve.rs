@@ -230,6 +230,7 @@ impl StartingBroker {
         let shared = Arc::new(ProcessState {
             answering: AtomicUsize::new(config.shards),
             balance: Default::default(),
+            started_ms: Default::default(),
             loans: ringlog_node::MemoryLoans::new(&config),
             quota_buckets: QuotaBuckets::new(QuotaWindow::of_broker(&config.statics)).into(),
             config,

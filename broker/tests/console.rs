@@ -1,6 +1,7 @@
 //! The console over HTTP: who gets in, with which rights, and what bad input does. The browser's
 //! side is tested in `broker/tests/browser`.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -591,4 +592,22 @@ fn a_failed_login_is_logged_with_the_address_and_without_the_name_also_after_man
     let line = eventually("the line", || node.lines_with("login failed").pop());
     assert!(line.contains("WARN") && line.contains("127.0.0.1"), "{line}");
     assert_eq!(node.lines_with("hunter2"), [""; 0]);
+}
+
+#[test]
+fn a_user_without_rights_sees_only_its_own_clients() {
+    let node = Node::start(settings(&SASL));
+    let [root, bob] = ["root", "bob"].map(|user| node.log_in(user));
+    let users = |headers: &str| {
+        let response = node.get(headers, "connections");
+        let is_marked = response.head.contains("Other+users");
+        let users: BTreeSet<String> =
+            response.ok().as_array().unwrap().iter().map(|it| it["user"].to_string()).collect();
+        (users, is_marked)
+    };
+    let both = BTreeSet::from([r#""root""#, r#""bob""#].map(String::from));
+    eventually("both users", || users(&root).0.is_superset(&both).then_some(()));
+    assert!(!users(&root).1);
+    assert_eq!(users(&bob), ([r#""bob""#.to_string()].into(), true));
+    assert_eq!(node.get(&bob, "capacity").status, 403);
 }

@@ -376,7 +376,11 @@ fn log_dirs(
         partitions: partitions.to_vec(),
     };
     let topics = topics.map(|topics| topics.iter().map(topic).collect());
-    client.call(&describe_log_dirs::API, version, &DescribeLogDirsRequest { topics })
+    client.call(
+        &describe_log_dirs::API,
+        version,
+        &DescribeLogDirsRequest { topics, include_growth: false },
+    )
 }
 
 #[test]

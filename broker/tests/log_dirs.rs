@@ -36,7 +36,7 @@ fn launch(paths: &[String]) -> Launch {
 }
 
 fn describe(client: &mut Client) -> Vec<DescribeLogDirsResult> {
-    let request = DescribeLogDirsRequest { topics: None };
+    let request = DescribeLogDirsRequest { topics: None, include_growth: false };
     client.call::<_, DescribeLogDirsResponse>(&describe_log_dirs::API, 5, &request).results
 }
 

@@ -236,7 +236,7 @@ fn offsets_cover_both_tiers_also_after_a_restart_and_a_deletion() {
     assert_eq!(fetch(&mut client, &topic, 24).error_code, ErrorCode::OffsetOutOfRange);
     assert_eq!(offsets(&fetch(&mut client, &topic, 25))[..2], [24, 25]);
 
-    let request = DescribeLogDirsRequest { topics: None };
+    let request = DescribeLogDirsRequest { topics: None, include_growth: false };
     let dirs: DescribeLogDirsResponse = client.call(&describe_log_dirs::API, 4, &request);
     let size = dirs.results[0].topics[0].partitions[0].partition_size;
     assert_eq!(size as usize / VALUE_BYTES, 4, "only the local records count");

@@ -47,12 +47,12 @@ pub use config::{
 };
 pub use log::{
     AbortedTxnSearch, AppendError, AppendInfo, CHECK_STEP_BYTES, CopyError, DiskReadPlan,
-    EPOCHS_NAME, ExpiredSegments, FailedOperation, GapRefill, IndexLoadPlan, Log, LogCopy,
-    LogCursor, LogFailure, LookBack, OpenBatch, OpenError, PrefetchStage, ReadBatches, ReadError,
-    ReadPlan, RecoveryHint, RecoveryReport, RemoteLogState, SEALED_INDEXES_MAX, SegmentCheck,
-    SegmentCheckResult, SegmentExtent, SegmentUpload, StoredBatches, TimestampAndOffset,
-    TimestampLookupStep, TimestampReadPlan, TruncatedTail, Truncation, TruncationReason,
-    TxnIndexReadPlan, UnstoredRecords, UploadEnd, UploadError, UploadPiece, WrittenBatches,
-    mark_lost_start,
+    EPOCHS_NAME, ExpiredSegments, FailedOperation, GapRefill, GrowthMeter, IndexLoadPlan, Log,
+    LogCopy, LogCursor, LogFailure, LookBack, OpenBatch, OpenError, PrefetchStage, ReadBatches,
+    ReadError, ReadPlan, RecoveryHint, RecoveryReport, RemoteLogState, SEALED_INDEXES_MAX,
+    SegmentCheck, SegmentCheckResult, SegmentExtent, SegmentUpload, StoredBatches,
+    TimestampAndOffset, TimestampLookupStep, TimestampReadPlan, TruncatedTail, Truncation,
+    TruncationReason, TxnIndexReadPlan, UnstoredRecords, UploadEnd, UploadError, UploadPiece,
+    WrittenBatches, mark_lost_start,
 };
 pub use ops::*;

@@ -26,6 +26,7 @@ mod failure;
 mod flush;
 mod follow;
 mod gaps;
+mod growth;
 mod invariants;
 mod look_back;
 mod memory;
@@ -54,6 +55,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
+pub use self::growth::GrowthMeter;
 pub use append::{AppendError, AppendInfo};
 pub use behind::{SegmentExtent, UnstoredRecords};
 pub use copy::{CopyError, LogCopy, StoredBatches};

@@ -20,6 +20,7 @@
 
 pub mod message;
 
+pub mod activity;
 mod address;
 pub mod api;
 pub mod batch;

@@ -7,7 +7,7 @@
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::codec::{ELEMENT_WEIGHT, REQUEST_ELEMENTS_MAX};
 use ringlog_wire::message::Message;
-use ringlog_wire::{DecodeError, Reader, link, mirror};
+use ringlog_wire::{DecodeError, Reader, activity, link, mirror};
 
 use super::BadRequest;
 use crate::Request;
@@ -145,6 +145,8 @@ macro_rules! requests {
                 return decode::<mirror::AlterMirrorRequest>;
             } else if api.key == mirror::DESCRIBE.key {
                 return decode::<mirror::DescribeMirrorsRequest>;
+            } else if api.key == activity::API.key {
+                return decode::<activity::DescribeActivityRequest>;
             }
             // The parsers of these two count the elements themselves.
             let limits_itself = api.key == wire::produce::API.key || api.key == link::API.key;

@@ -19,7 +19,7 @@ use ringlog_metrics::status::HealthFindings;
 use ringlog_partition::replica::TopicName;
 use ringlog_wire::api::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic, WriteHealth,
+    DescribeLogDirsResult, DescribeLogDirsTopic, ReplicaGrowth, WriteHealth,
 };
 use ringlog_wire::error::ErrorCode;
 
@@ -69,14 +69,15 @@ pub fn handle(
     let has_failed = write_health == WriteHealth::Failed as i8;
     let sources = metadata.config_sources();
     let cordons: Vec<_> = dirs.open.iter().map(|dir| is_cordoned(sources, &dir.path)).collect();
+    let include_growth = body.include_growth;
     let describe = move |responses| {
-        let topics = topics_by_dir(&dirs, asked, responses);
+        let topics = topics_by_dir(&dirs, asked, responses, include_growth);
         let open = dirs.open.iter().zip(topics).zip(cordons);
         let open = open.map(|((dir, topics), is_cordoned)| {
             if dir.is_down() || has_failed {
                 offline(&dir.path)
             } else {
-                online(dir, topics, is_cordoned)
+                online(dir, topics, is_cordoned, include_growth)
             }
         });
         let results = open.chain(dirs.absent.iter().map(|dir| offline(&dir.path))).collect();
@@ -110,12 +111,14 @@ fn topics_by_dir(
     dirs: &LogDirs,
     asked: Vec<NamedPartition>,
     responses: Results<MeasureSize>,
+    include_growth: bool,
 ) -> Vec<Topics> {
     let mut by_dir = vec![Topics::new(); dirs.open.len()];
     let assignments = dirs.assignments();
     for ((name, partition_index), response) in asked.into_iter().zip(responses) {
         let assignment = assignments.get(TopicPartition { topic: name.id, index: partition_index });
-        let (Ok(extent), Some(assignment)) = (response, assignment) else { continue };
+        let (Ok((extent, growth)), Some(assignment)) = (response, assignment) else { continue };
+        let growth = if include_growth { growth } else { ReplicaGrowth::default() };
         let mut add = |dir: DirIndex, bytes, offset_lag| {
             let partition_size = signed(bytes);
             let is_future_key = dir != assignment.dir;
@@ -124,6 +127,7 @@ fn topics_by_dir(
                 partition_size,
                 offset_lag,
                 is_future_key,
+                growth: growth.clone(),
             };
             match by_dir[dir].get_mut(&name.name) {
                 Some(partitions) => _ = partitions.insert(partition_index, partition),
@@ -146,7 +150,12 @@ fn topics_by_dir(
     by_dir
 }
 
-fn online(dir: &LogDir, topics: Topics, is_cordoned: bool) -> DescribeLogDirsResult {
+fn online(
+    dir: &LogDir,
+    topics: Topics,
+    is_cordoned: bool,
+    include_growth: bool,
+) -> DescribeLogDirsResult {
     let topics = topics.into_iter().map(|(name, partitions)| DescribeLogDirsTopic {
         name: name.into(),
         partitions: partitions.into_values().collect(),
@@ -160,6 +169,7 @@ fn online(dir: &LogDir, topics: Topics, is_cordoned: bool) -> DescribeLogDirsRes
         total_bytes: if_known(space.total_bytes),
         usable_bytes: if_known(space.free_bytes),
         is_cordoned,
+        producer_bytes: if include_growth { if_known(space.available_bytes) } else { -1 },
     }
 }
 

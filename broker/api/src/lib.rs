@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acls;
+mod activity;
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
 pub mod alter_configs;

@@ -14,6 +14,7 @@ use ringlog_metadata::access::Resource;
 use ringlog_metadata::image::TopicImage;
 use ringlog_metadata::internal_topics::{CoordinatorKind, SCHEMAS_TOPIC, schemas_topic};
 use ringlog_metadata::names;
+use ringlog_wire::activity::is_from_tool;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
@@ -42,7 +43,9 @@ pub fn handle(
         return HandlerOutcome::Respond(to.respond(&response));
     }
     let (missing, refused) = to_create(view, request.version, &body);
-    let encoded = to.respond(&build_response(view, to, &body, &refused));
+    let mut response = build_response(view, to, &body, &refused);
+    response.lacks_controller = is_from_tool(request.client_id) && view.lacks_controller();
+    let encoded = to.respond(&response);
     if missing.is_empty() {
         return HandlerOutcome::Respond(encoded);
     }

@@ -8,6 +8,7 @@ use ringlog_partition::datadir::assignments::LogExtent;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::transaction::TxnMarker;
+use ringlog_wire::api::describe_log_dirs::ReplicaGrowth;
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 
@@ -64,7 +65,7 @@ operations! {
     FindEpochEnd => Option<EpochEnd>,
     DeleteRecords => i64,
     ListProducers => Vec<ProducerState>,
-    MeasureSize => LogExtent,
+    MeasureSize => (LogExtent, ReplicaGrowth),
     WriteMarker => Option<Fingerprint>,
 }
 
@@ -90,7 +91,7 @@ pub struct DeleteRecords {
 #[derive(Clone, Copy, Debug)]
 pub struct ListProducers;
 
-/// Finds the total size of the partition's segments.
+/// Finds the total size of the partition's segments, and how it will change.
 #[derive(Clone, Copy, Debug)]
 pub struct MeasureSize;
 

@@ -121,11 +121,18 @@ pub struct EncodedResponse<S> {
     /// The error codes in the reply, for the metrics. Produce and Fetch count their errors
     /// themselves.
     pub errors: Vec<ErrorCode>,
+    /// Whether a reply to Produce or Fetch has an error for a partition.
+    pub has_failed_partition: bool,
 }
 
 impl<S> From<Vec<u8>> for EncodedResponse<S> {
     fn from(bytes: Vec<u8>) -> EncodedResponse<S> {
-        EncodedResponse { bytes, splices: Vec::new(), errors: Vec::new() }
+        EncodedResponse {
+            bytes,
+            splices: Vec::new(),
+            errors: Vec::new(),
+            has_failed_partition: false,
+        }
     }
 }
 

@@ -380,7 +380,7 @@ pub fn build_response(
         return EncodedResponse::from(Vec::new());
     }
     frame::end(&mut out, start, records_bytes);
-    EncodedResponse { bytes: out, splices, errors }
+    EncodedResponse { splices, errors, ..EncodedResponse::from(out) }
 }
 
 fn acknowledged(

@@ -7,6 +7,7 @@ use ringlog_metadata::access::AclOperation;
 use ringlog_metadata::access::AclOperation::{
     Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs,
 };
+use ringlog_wire::activity;
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::link;
 use ringlog_wire::message::Message;
@@ -521,6 +522,14 @@ static MIRRORS: [ApiSpec; 2] = [
         Plain(decoded!(mirrors::describe))).large_response(),
 ];
 
+/// Ringlog's own API for the traffic of clients. Only its commands and its console are told of it.
+static ACTIVITY: ApiSpec = row(
+    &activity::API,
+    Viewed("Describe on the topic; for other users' clients, Describe on the cluster"),
+    Viewing(decoded!(crate::activity::handle)),
+)
+.large_response();
+
 /// One more than the largest key that the table has room for.
 const KEYS: usize = 128;
 
@@ -542,7 +551,7 @@ static BY_KEY: [Option<&ApiSpec>; KEYS] = {
 pub fn find(listener: ListenerKind, key: i16) -> Option<&'static ApiSpec> {
     let row = match BY_KEY.get(usize::try_from(key).ok()?) {
         Some(row) => (*row)?,
-        None => MIRRORS.iter().chain([&LINK]).find(|row| row.api.key == key)?,
+        None => MIRRORS.iter().chain([&LINK, &ACTIVITY]).find(|row| row.api.key == key)?,
     };
     row.is_served_by(listener).then_some(row)
 }
@@ -562,7 +571,8 @@ fn respond_to_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> H
     let knows_mirrors =
         matches!(request.client_id, Some(mirror::CLIENT_ID | mirror::CONSOLE_CLIENT_ID));
     let mirrors = MIRRORS.iter().filter(|_| knows_mirrors).map(|row| row.api);
-    let served = served_by(ListenerKind::Broker).chain(link).chain(mirrors);
+    let activity = activity::is_from_tool(request.client_id).then_some(ACTIVITY.api);
+    let served = served_by(ListenerKind::Broker).chain(link).chain(mirrors).chain(activity);
     api_versions::handle(metadata, request, served)
 }
 
@@ -582,7 +592,7 @@ mod tests {
     #[test]
     fn every_api_that_wire_lists_has_a_row_and_no_other_key_has_one() {
         assert!(served_by(ListenerKind::Broker).eq(wire::API_LIST));
-        let own = [link::API.key, mirror::ALTER.key, mirror::DESCRIBE.key];
+        let own = [link::API.key, mirror::ALTER.key, mirror::DESCRIBE.key, activity::API.key];
         for key in (i16::MIN..=i16::MAX).filter(|key| !own.contains(key)) {
             assert_eq!(find(ListenerKind::Broker, key).map(|row| row.api), wire::find(key));
         }

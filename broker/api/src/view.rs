@@ -14,6 +14,7 @@ use ringlog_metadata::access::{
 use ringlog_metadata::features::GROUP_VERSION;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::{TopicImage, TopicPartition};
+use ringlog_metrics::activity::BrokerActivity;
 use ringlog_metrics::audit::{Auditor, ConnectionKey};
 use ringlog_partition::replica::ReplicaRole;
 use ringlog_wire::api::leader::NodeEndpoint;
@@ -66,6 +67,22 @@ impl<'a> AuthorizedView<'a> {
     /// Whether the broker is stopping.
     pub fn is_stopping(&self) -> bool {
         self.metadata.stopping
+    }
+
+    /// Whether the broker reaches no active controller, so that its metadata may be out of date.
+    pub fn lacks_controller(&self) -> bool {
+        self.metadata.status.lock().controller_outage.is_some()
+    }
+
+    /// The shards' last measurements. They name all users, and the caller has to choose among them.
+    pub(crate) fn activity(&self) -> BrokerActivity {
+        self.metadata.status.lock().activity.clone()
+    }
+
+    /// The name of the topic with this id, if a list for this client may have it.
+    pub(crate) fn describable_name(&self, id: Uuid) -> Option<&'a str> {
+        let topic = self.metadata.image.topic(id)?;
+        self.may_describe(&topic.name).then_some(&topic.name)
     }
 
     /// The cluster's id.

@@ -10,6 +10,7 @@ use ringlog_client_core::{Failure, Greeting, advertised_address};
 use ringlog_shard::blocking::{self, Socket};
 use ringlog_shard::tls::ClientTls;
 use ringlog_shard::{HandshakeError, MaybeTlsStream, Pipe};
+use ringlog_wire::activity::COMMAND_CLIENT_ID;
 use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::message::Message;
 use ringlog_wire::sasl::login::SaslCredentials;
@@ -42,7 +43,7 @@ impl BootstrapServers {
             timeout: TIMEOUT,
             tls: None,
             credentials: None,
-            client_id: "ringlog".into(),
+            client_id: COMMAND_CLIENT_ID.into(),
             shortcut: None,
             response_limits: ResponseLimits::default(),
         }

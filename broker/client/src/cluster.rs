@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use crate::client::{BootstrapServers, BrokerClient};
 use crate::error::{ErrorKind, Result, check};
+use crate::gaps::{GapKind, NO_CONTROLLER};
 use crate::handle::{Admin, now};
 use crate::health::PartitionHealth;
 use crate::topics::{PartitionDescription, TopicDescription};
@@ -127,6 +128,9 @@ pub struct BrokerStatus {
     pub rack: Option<String>,
     /// Whether the broker is stopped, starting or cut off.
     pub is_fenced: bool,
+    /// Whether it has answered this client just now. Without an active controller, a dead broker is
+    /// never fenced.
+    pub is_answering: bool,
     /// How many partitions it leads.
     pub leaders: usize,
     /// How many replicas it has.
@@ -342,6 +346,13 @@ impl Admin {
         for broker in &mut brokers {
             let report = reports.iter().find(|it| it.id == broker.id);
             broker.load = report.and_then(|it| it.load);
+            broker.is_answering = report.is_some_and(|it| it.has_answered);
+            if !broker.is_fenced && !broker.is_answering {
+                self.note_silent(broker.id);
+            }
+        }
+        if quorum.is_err() && !is_quorum_hidden {
+            self.gaps.note(GapKind::Controller, NO_CONTROLLER);
         }
         // The causes come first. The partitions' problems name the brokers that suffer from them.
         problems.splice(..0, reports.iter().filter_map(|it| it.write_problem.clone()));
@@ -372,6 +383,7 @@ impl Admin {
 /// What one broker says about itself.
 struct BrokerReport {
     id: i32,
+    has_answered: bool,
     /// A sentence, if the broker cannot write.
     write_problem: Option<String>,
     /// The reasons of its `/health`. An Apache broker has none.
@@ -422,6 +434,7 @@ impl BrokerReport {
         let load = BrokerLoad::of(&shards);
         BrokerReport {
             id: *id,
+            has_answered: !is_silent,
             write_problem,
             problems,
             warnings,
@@ -489,6 +502,7 @@ fn broker(broker: &DescribeClusterBroker, topics: &[TopicDescription]) -> Broker
         address: address_of(broker),
         rack: broker.rack.clone(),
         is_fenced: broker.is_fenced,
+        is_answering: false,
         leaders: partitions(topics).filter(|(_, it)| it.leader == Some(id)).count(),
         replicas: partitions(topics).filter(|(_, it)| it.replicas.contains(&id)).count(),
         load: None,

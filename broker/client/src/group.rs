@@ -1,6 +1,7 @@
 //! A group as plain data. Groups of all four types are converted to the same form.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_share_group_offsets::DescribeShareGroupOffsetsResponseGroup;
@@ -8,7 +9,7 @@ use ringlog_wire::api::streams_group_describe::{self, TaskIds};
 use ringlog_wire::api::{consumer_group_describe, describe_groups, share_group_describe};
 use ringlog_wire::consumer_protocol::{ConsumerProtocolAssignment, PROTOCOL_TYPE};
 use ringlog_wire::names::check_topic_name;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::error::{Error, Result, check};
 use crate::handle::PartitionKey;
@@ -60,8 +61,9 @@ pub struct GroupDescription {
     pub members: Vec<MemberDescription>,
     /// The partitions that are assigned or have a committed offset, sorted.
     pub partitions: Vec<GroupPartition>,
-    /// The sum of the lags that are known, if there are any.
-    pub lag: Option<i64>,
+    /// The lag in all partitions.
+    #[serde(flatten)]
+    pub lag: TotalLag,
     /// Why the group could not be described, or why an end offset is not known.
     pub problem: Option<String>,
     /// Why the group lags. Only [`Admin::explain_lag`](crate::Admin::explain_lag) fills this in.
@@ -71,6 +73,57 @@ pub struct GroupDescription {
     /// format of consumers.
     #[serde(skip)]
     pub lacks_assignments: bool,
+    /// Whether the coordinator has not described the group, so that it only seems to be empty.
+    #[serde(skip)]
+    pub is_undescribed: bool,
+    /// The topics with a partition whose lag could not be found out.
+    #[serde(skip)]
+    pub unmeasured_topics: BTreeSet<String>,
+}
+
+/// The sum of a group's lags. It is serialized as the field `lag`, which is null unless the sum is
+/// exact, and for a partial sum also as `lag_at_least`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TotalLag {
+    /// No partition has a known lag.
+    #[default]
+    Unknown,
+    /// The sum has all partitions with a committed offset.
+    Exact(i64),
+    /// The sum lacks partitions that have not answered.
+    AtLeast(i64),
+}
+
+impl TotalLag {
+    pub(crate) fn of(lags: impl Iterator<Item = i64>, is_complete: bool) -> TotalLag {
+        match lags.reduce(i64::saturating_add) {
+            Some(sum) if is_complete => TotalLag::Exact(sum),
+            Some(sum) => TotalLag::AtLeast(sum),
+            None => TotalLag::Unknown,
+        }
+    }
+}
+
+impl fmt::Display for TotalLag {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TotalLag::Unknown => write!(out, "-"),
+            TotalLag::Exact(sum) => write!(out, "{sum}"),
+            TotalLag::AtLeast(sum) => write!(out, ">={sum}"),
+        }
+    }
+}
+
+impl Serialize for TotalLag {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        match *self {
+            TotalLag::Unknown => serializer.collect_map([("lag", None::<i64>)]),
+            TotalLag::Exact(sum) => serializer.collect_map([("lag", sum)]),
+            TotalLag::AtLeast(sum) => {
+                serializer.collect_map([("lag", None), ("lag_at_least", Some(sum))])
+            }
+        }
+    }
 }
 
 /// A member of a group.
@@ -134,8 +187,9 @@ pub struct ConsumingGroup {
     pub kind: String,
     /// How many members have partitions of the topic.
     pub members: usize,
-    /// The group's lag in the topic, if it is known in any partition.
-    pub lag: Option<i64>,
+    /// The group's lag in the topic.
+    #[serde(flatten)]
+    pub lag: TotalLag,
 }
 
 impl ConsumingGroup {
@@ -144,7 +198,8 @@ impl ConsumingGroup {
         let members = group.members.iter().filter(|it| it.assignment.contains_key(topic)).count();
         let mut partitions = group.partitions.iter().filter(|it| it.topic == topic).peekable();
         let is_reader = members > 0 || partitions.peek().is_some();
-        let lag = partitions.filter_map(|it| Some(it.lag?.max(0))).reduce(i64::saturating_add);
+        let lags = partitions.filter_map(|it| Some(it.lag?.max(0)));
+        let lag = TotalLag::of(lags, !group.unmeasured_topics.contains(topic));
         let GroupDescription { name, state, kind, .. } = group;
         is_reader.then_some(ConsumingGroup { name, state, kind, members, lag })
     }
@@ -159,6 +214,8 @@ pub(crate) struct GroupProgress {
     pub lags: BTreeMap<PartitionKey, i64>,
     /// Why a partition's offset is not known.
     pub problem: Option<String>,
+    /// The topics of such partitions.
+    pub unmeasured_topics: BTreeSet<String>,
 }
 
 impl GroupProgress {
@@ -172,6 +229,7 @@ impl GroupProgress {
                 if let Err(why) = check(it.error_code, &it.error_message) {
                     progress.problem =
                         Some(format!("The lag is incomplete: {name}-{index}: {why}"));
+                    progress.unmeasured_topics.insert(name.clone());
                 } else if it.start_offset >= 0 {
                     progress.offsets.insert((name.clone(), index), it.start_offset);
                     progress.lags.extend((it.lag >= 0).then(|| ((name.clone(), index), it.lag)));
@@ -399,7 +457,8 @@ impl GroupDescription {
 
     /// Fills `partitions` from the members' assignments and the committed offsets.
     pub(crate) fn with_progress(mut self, progress: GroupProgress) -> GroupDescription {
-        let GroupProgress { offsets: commits, lags, problem } = progress;
+        let GroupProgress { offsets: commits, lags, problem, unmeasured_topics } = progress;
+        self.unmeasured_topics = unmeasured_topics;
         self.problem = self.problem.or(problem);
         self.members.sort_by(|one, other| one.id.cmp(&other.id));
         let mut owners: BTreeMap<_, _> = commits.keys().map(|key| (key.clone(), None)).collect();

@@ -18,6 +18,7 @@ use ringlog_wire::api::find_coordinator::{
 };
 use ringlog_wire::api::list_groups::{self, ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::api::list_offsets::LATEST;
+use ringlog_wire::api::metadata::MetadataResponseTopic;
 use ringlog_wire::api::offset_fetch::{
     self, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse,
 };
@@ -31,11 +32,13 @@ use ringlog_wire::api::streams_group_describe::{
 use crate::batching::{ByName, NAMES_PER_REQUEST_MAX, Repeat};
 use crate::client::address;
 use crate::error::{Error, ErrorKind, Result, check, only};
+use crate::gaps::GapKind;
 use crate::group::{
     ASSIGNMENTS_BYTES_MAX, CLASSIC, ConsumingGroup, GroupDescription, GroupPartition,
-    GroupProgress, GroupSummary, check_group, missing,
+    GroupProgress, GroupSummary, TotalLag, check_group, missing,
 };
 use crate::handle::{Admin, by_topic, name_of};
+use crate::view::describe_brokers;
 
 /// The versions that take many groups at once (KIP-699).
 const FIND_COORDINATOR: Api = Api { min: 4, ..find_coordinator::API };
@@ -86,19 +89,40 @@ const DESCRIBES: [Describe; 4] = [
 ];
 
 impl Admin {
-    /// The groups that the user may describe, sorted by name.
+    /// The groups that the user may describe, sorted by name. Those without a coordinator are left
+    /// out, which is a [gap](crate::Gaps).
     ///
     /// # Errors
     /// A running broker has not answered in time, so that the list would be incomplete.
     pub fn list_groups(&mut self) -> Result<Vec<GroupSummary>> {
         self.retrying(|admin| {
-            admin.metadata(Some(&[]))?;
+            let offsets_topic = admin.metadata(Some(&[OFFSETS_TOPIC.into()]))?;
             let mut all = BTreeMap::new();
             for id in admin.broker_ids() {
                 all.extend(admin.ask_for_groups(id)?.into_iter().map(|it| (it.name.clone(), it)));
             }
+            admin.note_missing_coordinators(only(offsets_topic)?);
             Ok(all.into_values().collect())
         })
+    }
+
+    fn note_missing_coordinators(&mut self, offsets_topic: MetadataResponseTopic) {
+        if offsets_topic.error_code == ErrorCode::TopicAuthorizationFailed {
+            // Without the partitions, only a broker that is down hints at missing coordinators.
+            let brokers = self.with_any(describe_brokers).unwrap_or_default().brokers;
+            if let Some(fenced) = brokers.iter().find(|broker| broker.is_fenced) {
+                let id = fenced.broker_id;
+                let text = format!(
+                    "Broker {id} is not running. Groups are missing if no other broker has taken \
+                     them over."
+                );
+                self.gaps.note(GapKind::Rights, text);
+            }
+        }
+        let leaderless = offsets_topic.partitions.iter().filter(|it| it.leader_id < 0);
+        let keys = Vec::from_iter(leaderless.map(|it| (OFFSETS_TOPIC.into(), it.partition_index)));
+        let effect = "the groups that are stored there are missing";
+        self.gaps.note_partitions(GapKind::Groups, &Vec::from_iter(&keys), effect);
     }
 
     fn ask_for_groups(&mut self, coordinator: i32) -> Result<Vec<GroupSummary>> {
@@ -194,11 +218,17 @@ impl Admin {
                     protocol_type,
                     coordinator,
                     problem,
+                    is_undescribed: true,
                     ..GroupDescription::default()
                 }
             })
         });
         let mut groups: Vec<GroupDescription> = groups.collect();
+        if let Some(group) = groups.iter().find(|group| group.is_undescribed) {
+            let why = group.problem.as_deref().unwrap_or_default();
+            let text = format!("The members and the lag of some groups are not known: {why}.");
+            self.gaps.note(GapKind::GroupDetails, text);
+        }
         self.add_lag(groups.iter_mut().collect())?;
         Ok(groups)
     }
@@ -441,13 +471,17 @@ impl Admin {
             for it in &mut group.partitions {
                 match &ends[&key(it)] {
                     Ok(end) => it.end_offset = Some(*end),
-                    Err(why) => group.problem = Some(format!("The lag is incomplete: {why}")),
+                    Err(why) => {
+                        group.problem = Some(format!("The lag is incomplete: {why}"));
+                        group.unmeasured_topics.insert(it.topic.clone());
+                    }
                 }
                 let behind =
                     it.end_offset.zip(it.committed).map(|(end, at)| end.saturating_sub(at));
                 it.lag = it.lag.or(behind);
             }
-            group.lag = group.partitions.iter().filter_map(|it| it.lag).reduce(i64::saturating_add);
+            let lags = group.partitions.iter().filter_map(|partition| partition.lag);
+            group.lag = TotalLag::of(lags, group.unmeasured_topics.is_empty());
         }
         Ok(())
     }

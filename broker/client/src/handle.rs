@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ringlog_client_core::{Backoff, BrokerAddresses, Leader, Leaders, Retries};
 pub use ringlog_shard::blocking::{now, sleep, wall_ms};
+use ringlog_shard::threads;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::metadata::{self, MetadataResponse, MetadataResponseTopic};
@@ -12,6 +13,7 @@ use ringlog_wire::message::Message;
 
 use crate::client::{BootstrapServers, BrokerClient, ConnectionState, address};
 use crate::error::{Advice, Error, ErrorKind, Result, check, check_topic, only};
+use crate::gaps::{GapKind, Gaps, NO_CONTROLLER};
 use crate::requests;
 
 /// The pauses before an operation is tried again. They are the defaults of Kafka's clients.
@@ -19,6 +21,10 @@ pub(crate) const BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(100), longest: Duration::from_secs(1) };
 /// Older versions of Metadata cannot forbid the creation of the topics that they name.
 const METADATA: Api = Api { min: 4, ..metadata::API };
+
+/// How long [`Admin::ask_each`] waits for a broker at most. A report about all brokers should not
+/// take much longer because one is frozen.
+const EACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A topic's name and a partition's index.
 pub(crate) type PartitionKey = (String, i32);
@@ -35,6 +41,8 @@ pub struct Admin {
     /// The advertised ones are those of the running brokers, as of the last Metadata response.
     pub(crate) addresses: BrokerAddresses<String>,
     leaders: Leaders,
+    /// What the answers lack that the handle has given since this was last cleared.
+    pub gaps: Gaps,
 }
 
 /// Where a request goes.
@@ -80,6 +88,7 @@ impl Admin {
             default_address,
             addresses,
             leaders: Leaders::default(),
+            gaps: Gaps::default(),
         })
     }
 
@@ -140,7 +149,31 @@ impl Admin {
         id: i32,
         action: impl FnMut(&mut BrokerClient) -> Result<T>,
     ) -> Result<T> {
-        self.with_client(RequestTarget::Broker(id), action)
+        let result = self.with_client(RequestTarget::Broker(id), action);
+        if result.as_ref().is_err_and(|error| error.kind == ErrorKind::CannotConnect) {
+            self.note_silent(id);
+        }
+        result
+    }
+
+    pub(crate) fn note_silent(&mut self, id: i32) {
+        self.gaps.note(GapKind::Broker(id), format!("Broker {id} has not answered."));
+    }
+
+    /// Sends a request to all running brokers at the same time. The results are by ascending id.
+    pub(crate) fn ask_each<Q: Message + Sync, R: Message + Send>(
+        &mut self,
+        api: &Api,
+        request: &Q,
+    ) -> Result<BTreeMap<i32, Result<R>>> {
+        self.metadata(Some(&[]))?;
+        let bootstrap = self.bootstrap.clone().with_timeout(self.timeout().min(EACH_TIMEOUT));
+        let brokers = Vec::from_iter(self.addresses.advertised().clone());
+        let results = threads::map(brokers.len(), brokers, |(id, address)| {
+            let client = BrokerClient::connect_to(bootstrap.at(address));
+            (id, client.and_then(|mut client| client.call(api, request)))
+        });
+        Ok(results.into_iter().collect())
     }
 
     fn with_client<T>(
@@ -247,6 +280,9 @@ impl Admin {
         request.topics = names.and(request.topics);
         let mut response: MetadataResponse = self.call(&METADATA, &request)?;
         check(response.error_code, &None)?;
+        if response.lacks_controller {
+            self.gaps.note(GapKind::Controller, NO_CONTROLLER);
+        }
         let brokers = response.brokers.iter();
         self.addresses.replace(brokers.map(|it| (it.node_id, address(&it.host, it.port))));
         // A handle may live long, so it keeps nothing about brokers and topics that it did not ask
@@ -276,6 +312,11 @@ impl Admin {
     /// Whether the last Metadata response for a topic has described it.
     pub(crate) fn knows_topic(&self, name: &str) -> bool {
         self.leaders.knows(name)
+    }
+
+    /// The indexes of a topic's partitions, as of the last Metadata response for it.
+    pub(crate) fn known_partitions(&self, topic: &str) -> impl Iterator<Item = i32> {
+        (0..).take_while(|index| self.leaders.get(topic, *index).is_some())
     }
 
     /// The id of a partition's leader, as of the last Metadata response for its topic.

@@ -6,7 +6,9 @@
 //! A question that fails only leaves its facts out.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
+use ringlog_wire::activity::kept_client_id;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use serde::Serialize;
 
@@ -22,9 +24,11 @@ const REBALANCING: [&str; 4] =
     ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
 /// The state of a streams group that lacks one of its topics.
 const NOT_READY: &str = "NotReady";
-/// The most partitions that one cause names. The others are counted.
+/// The quotas that slow a consumer down. An application's producer may have the same client id.
+const CONSUMER_QUOTAS: [&str; 2] = ["consumer_byte_rate", "request_percentage"];
+/// The most partitions or clients that one cause names. The others are counted.
 const NAMED_PARTITIONS_MAX: usize = 5;
-/// The most characters of a transactional id that are shown. The protocol allows 32,767.
+/// The most characters of an id that are shown. The protocol allows 32,767.
 const ID_CHARS_MAX: usize = 200;
 /// A group that has read past the start of a transaction is told of it only from this age on.
 const LONG_TRANSACTION_MS: i64 = 10_000;
@@ -50,6 +54,15 @@ struct LagFacts {
     last_stable_offsets: BTreeMap<PartitionKey, i64>,
     /// Whose transaction begins at the last stable offset.
     owners: BTreeMap<PartitionKey, TransactionOwner>,
+    /// The consumers that were throttled lately, by address and the kept part of the client id.
+    throttled: BTreeMap<(IpAddr, String), ThrottledUser>,
+}
+
+/// A user, and the name of the quota that throttles it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ThrottledUser {
+    user: String,
+    quota: String,
 }
 
 /// Why a group does not advance. Partitions with an equal reason are named together.
@@ -62,6 +75,7 @@ enum Reason<'a> {
     NoLeader(&'a str),
     BelowMinIsr(&'a str),
     OpenTransaction(Option<&'a TransactionOwner>),
+    Throttled(&'a ThrottledUser),
     Unassigned,
     BelowStart,
     BeyondEnd,
@@ -75,6 +89,9 @@ impl Admin {
         let mut facts = LagFacts::default();
         self.find_stalled(&partitions, &mut facts);
         self.find_offsets(&partitions, &mut facts);
+        if groups.iter().any(has_lagging_members) {
+            self.find_throttled(&mut facts);
+        }
         facts.now_ms = wall_ms();
         for group in groups {
             group.lag_causes = causes(group, &facts);
@@ -99,6 +116,18 @@ impl Admin {
                     let why = (health, problem.unwrap_or_default());
                     facts.stalled.insert((topic.name.clone(), partition), why);
                 }
+            }
+        }
+    }
+
+    fn find_throttled(&mut self, facts: &mut LagFacts) {
+        for connection in self.throttled_connections() {
+            if let Ok(address) = connection.address.parse::<SocketAddr>()
+                && let Some(quota) = connection.throttled_by
+                && CONSUMER_QUOTAS.contains(&quota.as_str())
+            {
+                let throttled = ThrottledUser { user: connection.user, quota };
+                facts.throttled.insert((address.ip(), connection.client_id), throttled);
             }
         }
     }
@@ -141,6 +170,15 @@ fn is_behind(row: &GroupPartition) -> bool {
     row.lag.or(row.end_offset).is_some_and(|unread| unread > 0)
 }
 
+fn has_lagging_members(group: &GroupDescription) -> bool {
+    !group.members.is_empty() && group.partitions.iter().any(is_behind)
+}
+
+/// A name that a stranger has chosen. With backticks, it could pass for a command that we advise.
+fn quoted(name: &str) -> String {
+    format!("{:?}", String::from_iter(name.chars().take(ID_CHARS_MAX)).replace('`', "'"))
+}
+
 /// The causes of a group's lag. Those that concern the whole group come first.
 fn causes(group: &GroupDescription, facts: &LagFacts) -> Vec<LagCause> {
     let mut found = BTreeMap::<Reason<'_>, Vec<String>>::new();
@@ -154,6 +192,18 @@ fn causes(group: &GroupDescription, facts: &LagFacts) -> Vec<LagCause> {
         && !group.is_share()
     {
         found.insert(Reason::CommitsFail(problem), vec![format!("{}-{}", key.0, key.1)]);
+    }
+    if has_lagging_members(group) {
+        for member in &group.members {
+            // A group does not know the users of its members.
+            if let Ok(address) = member.host.parse()
+                && let Some(throttled) =
+                    facts.throttled.get(&(address, kept_client_id(&member.client_id).into()))
+            {
+                let client = format!("{} at {address}", quoted(&member.client_id));
+                found.entry(Reason::Throttled(throttled)).or_default().push(client);
+            }
+        }
     }
     let assigned = settled_assignment(group);
     for row in &group.partitions {
@@ -278,6 +328,14 @@ fn in_words(reason: &Reason<'_>, places: &[String], now_ms: i64) -> LagCause {
                 owner_in_words(*owner, now_ms)
             ),
         ),
+        Reason::Throttled(ThrottledUser { user, quota }) => (
+            "throttled",
+            format!(
+                "The quota {quota} throttles the user {} with the client id {places}. More or \
+                 faster consumers under that quota do not help. `ringlog quota list` shows it.",
+                quoted(user)
+            ),
+        ),
         Reason::Unassigned => (
             "unassigned",
             format!(
@@ -311,9 +369,7 @@ fn owner_in_words(owner: Option<&TransactionOwner>, now_ms: i64) -> String {
     };
     let mut text = format!("It belongs to producer {}", owner.producer_id);
     if let Some(id) = &owner.transactional_id {
-        // A stranger chooses the id. With backticks, it could pass for a command that we advise.
-        let shown = String::from_iter(id.chars().take(ID_CHARS_MAX)).replace('`', "'");
-        text += &format!(" with the transactional id {shown:?}");
+        text += &format!(" with the transactional id {}", quoted(id));
     }
     if let Some(began_ms) = owner.began_ms {
         text += &format!(", and began {} ago", duration(now_ms.saturating_sub(began_ms)));

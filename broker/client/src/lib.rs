@@ -1,9 +1,10 @@
 //! The operations of a Kafka client, as blocking functions that return plain data. The commands,
-//! the console and the lag metrics share them. They use only Kafka's protocol, so they work against
-//! any Kafka broker from version 3.0 on.
+//! the console and the lag metrics share them. All but those of `activity` use Kafka's protocol, so
+//! they work against any Kafka broker from version 3.0 on.
 //!
 //! [`Admin`] is the handle. Its operations are spread over the files `cluster`, `topics`,
-//! `settings`, `groups`, `lag`, `reset`, `trim` and `transactions`. [`Consumer`] and [`Producer`]
+//! `settings`, `groups`, `lag`, `reset`, `trim`, `transactions`, `activity` and `capacity`. It
+//! notes what their answers lack in its [`Gaps`]. [`Consumer`] and [`Producer`]
 //! read and write messages through it, and a [`GroupMember`] shares partitions with others.
 //! [`BrokerClient`] talks to a single broker, for requests that have no operation here. Below it is
 //! [`Connection`], which puts a socket under the client core, and with which the load generator's
@@ -13,18 +14,23 @@
 //! of requests grows with the number of brokers, and not with the partitions or groups.
 #![forbid(unsafe_code)]
 
+mod activity;
 mod batching;
+mod capacity;
 mod client;
 mod cluster;
 mod connection;
 mod consumer;
 mod error;
 mod fetched;
+mod forecast;
+mod gaps;
 mod group;
 mod groups;
 mod handle;
 mod health;
 mod lag;
+mod losses;
 mod member;
 mod message;
 mod offsets;
@@ -40,7 +46,11 @@ mod trim;
 pub mod view;
 mod words;
 
+pub use self::activity::{
+    ClientConnection, ClusterTraffic, Ranking, Rates, TrafficOrder, TrafficRow, TrafficSource,
+};
 pub use self::batching::ByName;
+pub use self::capacity::{Capacity, Disk, DiskReplica};
 pub use self::client::{BootstrapServers, BrokerClient};
 pub use self::cluster::{
     BrokerStatus, ClusterStatus, PlanProgress, QuorumStatus, UnhealthyPartition, VoterStatus,
@@ -51,12 +61,16 @@ pub use self::connection::{
 };
 pub use self::consumer::{Consumer, ReadOptions, StartPosition};
 pub use self::error::{Advice, Error, ErrorKind, Result, check};
+pub use self::forecast::Outlook;
+pub use self::gaps::{GapKind, Gaps, NO_CONTROLLER};
 pub use self::group::{
-    ConsumingGroup, GroupDescription, GroupPartition, GroupSummary, MemberDescription, StreamsTasks,
+    ConsumingGroup, GroupDescription, GroupPartition, GroupSummary, MemberDescription,
+    StreamsTasks, TotalLag,
 };
 pub use self::handle::{Admin, now, sleep, wall_ms};
 pub use self::health::PartitionHealth;
 pub use self::lag::LagCause;
+pub use self::losses::Loss;
 pub use self::member::{Assignment, GroupMember, Membership, PartitionOffsets};
 pub use self::message::{
     DecodedPayload, Header, Message, Payload, UncommittedReason, UndecodablePayload,
@@ -69,5 +83,5 @@ pub use self::topics::{
     CreatedTopic, NewTopic, PartitionDescription, TopicDescription, TopicSummary,
 };
 pub use self::transactions::OpenTransaction;
-pub use self::trim::RecordsToDelete;
-pub use self::words::counted;
+pub use self::trim::{RecordsToDelete, trim_remarks};
+pub use self::words::{counted, size};

@@ -9,6 +9,7 @@ use ringlog_wire::api::list_offsets::{
 
 use crate::batching::ByName;
 use crate::error::{Error, Result, check_topic};
+use crate::gaps::GapKind;
 use crate::handle::{Admin, BACKOFF, PartitionKey, by_topic, name_of, now};
 use crate::member::Assignment;
 
@@ -164,6 +165,10 @@ impl Admin {
                 break;
             }
         }
+        let is_unknown = |key: &&PartitionKey| found[*key].as_ref().is_err_and(Error::is_transient);
+        let unknown = Vec::from_iter(found.keys().filter(is_unknown));
+        let effect = "offsets, sizes, lags and messages from there are missing";
+        self.gaps.note_partitions(GapKind::Offsets, &unknown, effect);
         found
     }
 

@@ -66,6 +66,10 @@ pub struct ResetPlan {
     pub members: usize,
     /// The partitions, sorted.
     pub partitions: Vec<ResetPartition>,
+    /// The other partitions of these topics that have no committed offset, as `TOPIC-INDEX`. A
+    /// consumer begins there where its `auto.offset.reset` says.
+    #[serde(default)]
+    pub without_offset: Vec<String>,
 }
 
 /// What a reset would do to one partition.
@@ -164,20 +168,30 @@ impl Admin {
                 known.filter_map(|it| Some(((it.topic.clone(), it.partition), it.committed?)));
             let known = BTreeMap::from_iter(known);
             let moved: Vec<_> = if chosen.is_empty() {
-                known.into_iter().map(|(key, committed)| (key, Some(committed))).collect()
+                known.iter().map(|(key, committed)| (key.clone(), Some(*committed))).collect()
             } else {
                 chosen_keys.iter().map(|key| (key.clone(), known.get(key).copied())).collect()
             };
             if moved.is_empty() {
                 return Err(Error::invalid(format!("group {name} has no offsets. Name a topic")));
             }
-            commits.push(moved);
+            commits.push((moved, known));
         }
-        let keys = BTreeSet::from_iter(commits.iter().flatten().map(|(key, _)| key));
+        let keys =
+            BTreeSet::from_iter(commits.iter().flat_map(|(moved, _)| moved).map(|(key, _)| key));
         let keys = Vec::from_iter(keys.into_iter().cloned());
         let logs = self.retrying(|admin| admin.log_positions(&keys, target))?;
         let mut plans = Vec::new();
-        for ((name, group), commits) in groups.iter().zip(commits) {
+        for ((name, group), (commits, known)) in groups.iter().zip(commits) {
+            let mut without_offset = Vec::new();
+            for (topic, _) in by_topic(commits.iter().map(|(key, _)| (&key.0, ()))) {
+                for index in self.known_partitions(&topic) {
+                    let key = (topic.clone(), index);
+                    if !known.contains_key(&key) && !chosen_keys.contains(&key) {
+                        without_offset.push(format!("{topic}-{index}"));
+                    }
+                }
+            }
             let partitions = commits.into_iter().map(|(key, committed)| {
                 let log = logs[&key];
                 new_offset(key, committed, log, target)
@@ -188,6 +202,7 @@ impl Admin {
                 is_share: group.is_some_and(GroupDescription::is_share),
                 members: group.map_or(0, |group| group.members.len()),
                 partitions: partitions.collect::<Result<_>>()?,
+                without_offset,
             });
         }
         Ok(plans)

@@ -239,6 +239,36 @@ impl Admin {
         scope.check(result.error_code, &result.error_message)
     }
 
+    /// The running brokers that have their own value of one of these settings, each with that
+    /// setting's name. A default of the cluster does not reach them. A broker that cannot be asked
+    /// is left out.
+    pub fn overriding_brokers(&mut self, names: &[&String]) -> Vec<(i32, String)> {
+        let mut overriding = Vec::new();
+        for id in self.running_brokers().unwrap_or_default() {
+            for own in self.settings(&ConfigScope::Broker(id)).unwrap_or_default() {
+                if own.source == SettingSource::Broker && names.contains(&&own.name) {
+                    overriding.push((id, own.name));
+                }
+            }
+        }
+        overriding
+    }
+
+    /// The `min.insync.replicas` of these topics, as far as the user may see their settings.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub fn min_insync_replicas(&mut self, topics: &[&str]) -> Result<BTreeMap<String, usize>> {
+        let mut found = BTreeMap::new();
+        for (topic, settings) in self.settings_of(topics, Some("min.insync.replicas"))? {
+            let value = settings.first().and_then(|setting| setting.value.as_ref());
+            if let Some(count) = value.and_then(|value| value.trim().parse().ok()) {
+                found.insert(topic, count);
+            }
+        }
+        Ok(found)
+    }
+
     /// The ids of the running brokers, in ascending order.
     ///
     /// # Errors

@@ -22,7 +22,6 @@ use crate::settings::SettingSource;
 
 /// The setting that switches tiered storage on for a topic (KIP-405).
 const TIERED: &str = "remote.storage.enable";
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// A topic in a list.
 #[derive(Clone, Debug, Serialize)]
@@ -260,8 +259,8 @@ impl Admin {
         found.iter().try_for_each(|it| check_topic(name_of(it), it.error_code, &None))?;
         let impaired = found.iter().filter(|topic| topic.partitions.iter().any(is_impaired));
         let impaired: Vec<&str> = impaired.map(name_of).collect();
-        let settings = self.settings_of(&impaired, Some(MIN_INSYNC_REPLICAS))?;
-        let min_isr = |name: &str| settings.get(name)?.first()?.value.as_ref()?.parse().ok();
+        let min_isrs = self.min_insync_replicas(&impaired)?;
+        let min_isr = |name: &str| min_isrs.get(name).copied();
         Ok(found.iter().map(|topic| self.judged(topic, min_isr(name_of(topic)))).collect())
     }
 
@@ -343,7 +342,8 @@ impl Admin {
             let topics = by_topic(keys.iter().map(|(topic, index)| (topic, *index)));
             let topics =
                 topics.map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
-            let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
+            let request =
+                DescribeLogDirsRequest { include_growth: false, topics: Some(topics.collect()) };
             let response: DescribeLogDirsResponse =
                 self.call_at(leader, &describe_log_dirs::API, &request).unwrap_or_default();
             for topic in response.results.iter().flat_map(|directory| &directory.topics) {

@@ -24,6 +24,7 @@ use ringlog_wire::api::write_txn_markers::{
 use serde::Serialize;
 
 use crate::error::{Error, Result, check, check_topic};
+use crate::gaps::GapKind;
 use crate::handle::{Admin, PartitionKey, by_topic, name_of};
 
 /// The most partitions, producers or transactional ids that one request names.
@@ -80,7 +81,7 @@ struct CoordinatedId {
 
 impl Admin {
     /// The open transactions of one topic, or of all topics that the user may read. Partitions
-    /// without a leader are left out.
+    /// without a leader are left out, which is a [gap](crate::Gaps).
     ///
     /// # Errors
     /// The topic does not exist, or a running broker does not answer.
@@ -205,11 +206,15 @@ impl Admin {
     /// Asks the leaders of these partitions for their open transactions.
     fn open_in(&mut self, keys: BTreeSet<PartitionKey>) -> Result<Vec<OpenTransaction>> {
         let mut by_leader = BTreeMap::<i32, Vec<&PartitionKey>>::new();
+        let mut leaderless = Vec::new();
         for key in &keys {
-            if let Ok(leader) = self.leader(&key.0, key.1) {
-                by_leader.entry(leader).or_default().push(key);
+            match self.leader(&key.0, key.1) {
+                Ok(leader) => by_leader.entry(leader).or_default().push(key),
+                Err(_) => leaderless.push(key),
             }
         }
+        let effect = "transactions that are open there are missing";
+        self.gaps.note_partitions(GapKind::Transactions, &leaderless, effect);
         let mut open = Vec::new();
         for (leader, keys) in by_leader {
             for keys in keys.chunks(PER_REQUEST_MAX) {

@@ -11,6 +11,7 @@ use crate::consumer::{Consumer, ReadOptions, StartPosition};
 use crate::error::{Error, ErrorKind, Result, check_topic};
 use crate::handle::Admin;
 use crate::requests;
+use crate::words::counted;
 
 /// The messages that one partition is to lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +22,28 @@ pub struct RecordsToDelete {
     pub start: i64,
     /// Its first offset afterwards.
     pub before: i64,
+    /// The offset behind its newest message. Nothing remains if that is `before`.
+    #[serde(default)]
+    pub end: i64,
+}
+
+/// What the user should know of a plan for `first_kept` besides its offsets, in sentences.
+pub fn trim_remarks(plan: &[RecordsToDelete], first_kept: &StartPosition) -> Vec<String> {
+    let mut remarks = Vec::new();
+    let emptied = plan.iter().filter(|it| it.before >= it.end).count();
+    if emptied > 0 {
+        let partitions = counted(emptied, "partition", "partitions");
+        remarks.push(format!("No message will remain in {partitions}."));
+    }
+    // Producers choose the times, so a partition need not be in their order.
+    if matches!(first_kept, StartPosition::Time(_)) && emptied < plan.len() {
+        remarks.push(
+            "A partition keeps its first message from that time on, and all that follow it, even \
+             those with older times."
+                .into(),
+        );
+    }
+    remarks
 }
 
 impl Admin {
@@ -43,15 +66,17 @@ impl Admin {
         };
         let starts = offsets_at(StartPosition::Beginning)?;
         let kept = offsets_at(first_kept)?;
+        let ends = offsets_at(StartPosition::End)?;
         let mut plan = Vec::new();
         for (_, partition) in keys {
-            let (Some(&start), Some(&before)) = (starts.get(&partition), kept.get(&partition))
+            let [Some(&start), Some(&before), Some(&end)] =
+                [&starts, &kept, &ends].map(|it| it.get(&partition))
             else {
                 let why = format!("the leader of {topic}-{partition} does not answer");
                 return Err(Error::new(ErrorKind::Unavailable, why));
             };
             if start < before {
-                plan.push(RecordsToDelete { partition, start, before });
+                plan.push(RecordsToDelete { partition, start, before, end });
             }
         }
         Ok(plan)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ringlog_metadata::access::STANDARD_AUTHORIZER;
 use ringlog_metadata::cluster::balance;
+use ringlog_metadata::cluster::maintenance::MAINTENANCE;
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::{access, broker_config, defaults, group_config, mistaken_names, no_effect};
 
@@ -58,8 +59,8 @@ pub(crate) fn resolve(
             warn_of_stronger_synonym(sources, setting, report);
         }
         let is_idle = !is_controller && broker_config::OF_CONTROLLERS.contains(&name.as_str());
-        let is_state =
-            balance::STATE.contains(&name.as_str()) || name == broker_config::HIGHEST_SCHEMA_ID;
+        let is_state = balance::STATE.contains(&name.as_str())
+            || [broker_config::HIGHEST_SCHEMA_ID, MAINTENANCE].contains(&name.as_str());
         let misplaced = is_idle.then_some(NO_CONTROLLER).or(is_state.then_some(ONLY_DYNAMIC));
         if let Some(reason) = no_effect::of_broker(name).or(misplaced) {
             without_effect.entry(reason).or_default().push(&given.origin.origin);

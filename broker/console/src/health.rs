@@ -139,6 +139,7 @@ const HEALTH_CHECKS: &[Check] = checks![
 /// What `/health` mentions without failing, because ordinary clients are still served.
 const WARNINGS: &[Check] = checks![
     new_address,
+    maintenance,
     unreachable_brokers,
     throttled_cpu,
     lowered_limits,
@@ -572,6 +573,14 @@ fn failing_backups(broker: &BrokerSnapshot) -> Vec<String> {
 
 fn stopped_mirrors(broker: &BrokerSnapshot) -> Vec<String> {
     broker.status.mirrors.problems()
+}
+
+fn maintenance(broker: &BrokerSnapshot) -> Vec<String> {
+    problem_if(
+        broker.any_shard(|shard| shard.is_in_maintenance),
+        "This broker is in maintenance, so it leads only the partitions that no other broker can. \
+         `ringlog cluster maintenance ID --end` ends that.",
+    )
 }
 
 fn incomplete_mirrors(broker: &BrokerSnapshot) -> Vec<String> {

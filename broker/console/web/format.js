@@ -16,7 +16,9 @@ export const compact = known((value) => short.format(value));
 export const bytes = known((value) => scaled(value, 1000, ['B', 'kB', 'MB', 'GB', 'TB', 'PB']));
 export const bytesPerSecond = known((value) => `${bytes(value)}/s`);
 export const micros = known((value) => scaled(value, 1000, ['µs', 'ms', 's']));
-export const percent = known((share) => `${Math.round(share * 100)}%`);
+/** Only the whole is 100%. */
+export const percent = known((share) =>
+  `${Math.round(100 * (share < 1 ? Math.min(share, 0.99) : share))}%`);
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
 
 export function duration(ms) {
@@ -24,6 +26,16 @@ export function duration(ms) {
   const [name, size] = units.find(([, size]) => ms >= size) ?? ['millisecond', 1];
   return plural(ms < 10 * size ? Math.round((ms / size) * 10) / 10 : Math.round(ms / size), name);
 }
+
+/** A sum that lacks some of its parts. */
+export const atLeast = (text) => `≥ ${text}`;
+
+/** The lag of a group or of a row about one. */
+export const lag = (of) =>
+  (of.lag_at_least == null ? count(of.lag) : atLeast(count(of.lag_at_least)));
+
+/** The browser's time zone, in which all times are shown and entered. */
+export const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 /** A time in the browser's zone, as 2026-12-26 21:18:28.123. */
 export function time(ms) {

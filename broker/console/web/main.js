@@ -1,6 +1,8 @@
 // The console's frame: the session, the navigation, and the choice of the page.
 
 import { call, useData } from './api.js';
+import { ZONE } from './format.js';
+import { Marks } from './marks.js';
 import { Access } from './pages/access.js';
 import { Broker } from './pages/broker.js';
 import { Cluster } from './pages/cluster.js';
@@ -13,6 +15,7 @@ import { Subject } from './pages/subject.js';
 import { Subjects } from './pages/subjects.js';
 import { Topic } from './pages/topic.js';
 import { Topics } from './pages/topics.js';
+import { Traffic } from './pages/traffic.js';
 import { Transactions } from './pages/transactions.js';
 import { Failure, Toasts, toast } from './parts/basics.js';
 import { Dialogs } from './parts/dialogs.js';
@@ -22,6 +25,7 @@ import { link, useRoute } from './route.js';
 
 const SECTIONS = {
   overview: 'Overview',
+  traffic: 'Traffic',
   topics: 'Topics',
   groups: 'Groups',
   schemas: 'Schemas',
@@ -63,6 +67,7 @@ function page(section, name, tab, session) {
   if (section === 'schemas') {
     return name ? html`<${Subject} key=${name} name=${name} tab=${tab} />` : html`<${Subjects} />`;
   }
+  if (section === 'traffic') return html`<${Traffic} tab=${name} />`;
   if (section === 'transactions') return html`<${Transactions} />`;
   if (section === 'mirrors') return html`<${Mirrors} />`;
   if (section === 'access') return html`<${Access} tab=${name} />`;
@@ -99,10 +104,11 @@ function Frame({ session, onLogout }) {
             <button onClick=${logOut}>
               <${Icon} name="leave" /><span class="clip">Log out ${session.user}</span>
             </button>`}
-          <p>Node ${session.node_id} · version ${session.version}</p>
+          <p>Node ${session.node_id} · version ${session.version}<br />Times are in ${ZONE}</p>
         </div>
       </header>
       <main tabindex="-1" ref=${main}>
+        <${Marks} />
         ${page(section, name, tab, session)}<${Dialogs} key=${link(section, name, tab)} />
         <${Toasts} />
       </main>
@@ -113,7 +119,8 @@ function App() {
   const { data: session, error, reload } = useData('session');
   useEffect(() => addEventListener('session-ended', reload), []);
   if (!session) {
-    return error ? html`<${Entrance} title="Ringlog"><${Failure} error=${error} /><//>` : null;
+    if (!error) return html`<${Marks} />`;
+    return html`<${Entrance} title="Ringlog"><${Failure} error=${error} /><//>`;
   }
   if (session.mode === 'closed') return html`<${Closed} why=${session.why} />`;
   if (session.user == null) return html`<${Login} session=${session} onLogin=${reload} />`;
@@ -124,3 +131,4 @@ applyTheme();
 systemIsDark.addEventListener('change', applyTheme);
 addEventListener('keydown', focusFilter);
 render(html`<${App} />`, document.body.appendChild(document.createElement('div')));
+document.getElementById('unstarted').remove();

@@ -11,7 +11,7 @@ export function go(...parts) {
 
 function current() {
   try {
-    return location.hash.slice(2).split('/').map(decodeURIComponent);
+    return location.hash.slice(2).split('?')[0].split('/').map(decodeURIComponent);
   } catch {
     return [''];
   }
@@ -26,4 +26,22 @@ export function useRoute() {
     return () => removeEventListener('hashchange', follow);
   }, []);
   return route;
+}
+
+const parameters = () => Object.fromEntries(new URLSearchParams(location.hash.split('?')[1]));
+
+/** The parameters at the end of the address, and the function that replaces them. */
+export function useParameters() {
+  const [all, setAll] = useState(parameters);
+  useEffect(() => {
+    const follow = () => setAll(parameters());
+    addEventListener('hashchange', follow);
+    return () => removeEventListener('hashchange', follow);
+  }, []);
+  function replace(next) {
+    const text = String(new URLSearchParams(next));
+    history.pushState(null, '', location.hash.split('?')[0] + (text && `?${text}`));
+    setAll(parameters());
+  }
+  return [all, replace];
 }

@@ -267,6 +267,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "ringlog.auto.balance.plan", Text, NONE, Dynamic;
     "ringlog.auto.balance.throttled.rate", Long(1, LONG_MAX), NONE, Dynamic;
     "ringlog.durability", Word(DURABILITIES), "written", Dynamic;
+    "ringlog.maintenance", Boolean, "false", Dynamic;
     "ringlog.registry.highest.id", Int(0, INT_MAX), "0", Dynamic;
     "ringlog.remote.storage", Text, NONE, Static;
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
@@ -407,6 +408,9 @@ fn is_per_listener(name: &str) -> bool {
 
 /// Security, directories and most of a listener's settings belong to one broker.
 fn is_per_broker(name: &str) -> bool {
+    if name == crate::cluster::maintenance::MAINTENANCE {
+        return true;
+    }
     let prefixes = ["cordoned.", "principal.", "sasl.", "ssl."];
     match without_listener(name) {
         Some(CREATION_RATE | "max.connections" | "num.network.threads") => false,

@@ -413,12 +413,15 @@ const BROKERS: &[(&str, &str)] = &[
      "The controller sets this default of the cluster when a new broker joins, and removes it when \
       the cluster is balanced. It has no effect in a configuration file."),
     ("ringlog.auto.balance.plan",
-     "This default of the cluster holds the plan that the controller carries out. `ringlog cluster \
-      balance` and `decommission` set it. It has no effect in a configuration file."),
+     "This default of the cluster holds the plan that the controller carries out. The commands of \
+      `ringlog cluster` set it. It has no effect in a configuration file."),
     ("ringlog.auto.balance.throttled.rate",
      "The controller sets this default of the cluster while it moves replicas. It is the bytes per \
       second that each broker may send and receive for the moves. It has no effect in a \
       configuration file."),
+    ("ringlog.maintenance",
+     "If true, this broker leads a partition only if no other replica can. `ringlog cluster \
+      maintenance` sets it. It has no effect in a configuration file."),
     ("ringlog.registry.highest.id",
      "The schema registry keeps the highest id that it has given out in this default of the \
       cluster, and gives out only higher ones. It has no effect in a configuration file."),

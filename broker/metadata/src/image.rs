@@ -415,7 +415,7 @@ impl MetadataImage {
     }
 
     /// Apache Kafka's controllers store broker configs unchecked, and brokers ignore invalid ones.
-    fn valid_broker_config(&self, broker: &str, name: &str) -> Option<&str> {
+    pub(crate) fn valid_broker_config(&self, broker: &str, name: &str) -> Option<&str> {
         let is_valid = |value: &&str| {
             !broker_config::is_static(name) && broker_config::check_one(name, value).is_ok()
         };

@@ -3,12 +3,15 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use ringlog_metadata::TopicPartition;
 use ringlog_metadata::broker_config::CREATION_RATE;
 use ringlog_metadata::quota::{QuotaType, ThrottleTime};
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
+use rustc_hash::FxHashMap;
 
 use crate::Histogram;
+use crate::activity::Traffic;
 use crate::refusals::RefusalCounters;
 
 /// The size of the per-API counter table. Requests with a higher API key are not counted.
@@ -262,6 +265,9 @@ pub struct ShardCounters {
     pub gone: TopicCounters,
     /// The sums over all topics, which can be read without visiting each partition.
     pub traffic: TrafficCounters,
+    /// What this shard's requests have read from each partition, and their errors, since the last
+    /// measurement took them. The leaders' logs count what was appended.
+    pub partition_traffic: FxHashMap<TopicPartition, Traffic>,
     /// The copies of requests.
     pub copied: CopiedBytes,
     /// The balancing of the shards.
@@ -339,6 +345,7 @@ impl Default for ShardCounters {
             apart: HashMap::new(),
             gone: TopicCounters::default(),
             traffic: TrafficCounters::default(),
+            partition_traffic: FxHashMap::default(),
             copied: CopiedBytes::default(),
             balance: BalanceCounters::default(),
         }

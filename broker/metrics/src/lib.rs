@@ -3,6 +3,7 @@
 //! | modules | what they have |
 //! |--|--|
 //! | [`counters`], [`histogram`], [`snapshot`] | the figures of a shard |
+//! | [`activity`] | the traffic of the last seconds, by client and by partition |
 //! | [`report`], [`text`] and one module for each subject | the text of `/metrics` |
 //! | [`status`], [`offline`], [`outcomes`], [`refusals`], [`waits`] | the inputs of `/health` |
 //! | [`loggers`], [`log_writer`], [`limiter`], [`change_log`], [`login_events`] | the log |
@@ -19,6 +20,7 @@
 //! leave then. Named limits bound the number of series.
 #![forbid(unsafe_code)]
 
+pub mod activity;
 pub mod audit;
 mod backups;
 pub mod bucket;
@@ -41,6 +43,7 @@ pub mod offline;
 pub mod outcomes;
 mod query;
 pub mod quorum;
+pub mod quotas;
 pub mod recent;
 pub mod refusals;
 pub mod registry;

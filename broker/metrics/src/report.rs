@@ -79,6 +79,7 @@ pub fn page(snapshots: &[ShardSnapshot], info: &ProcessInfo, names: SeriesNames)
     let shares: Vec<_> = shards.iter().map(|shard| shard.metrics.shares).collect();
     crate::shares::report(&mut text, &shares);
     quotas(&mut text, &shards);
+    crate::quotas::families(&mut text, &info.status.activity.quotas);
     partitions(&mut text, &shards, info);
     replicas(&mut text, &shards);
     let share_state = Vec::from_iter(shards.iter().map(|it| it.metrics.share_state));

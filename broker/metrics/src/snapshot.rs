@@ -284,6 +284,8 @@ pub struct ShardSnapshot {
     pub is_fenced: bool,
     /// The broker is in a controlled shutdown and hands its partitions over.
     pub is_leaving: bool,
+    /// The operator has put the broker into maintenance.
+    pub is_in_maintenance: bool,
     /// Logs that are being opened.
     pub logs_opening: usize,
     /// Logs that have failed or could not be opened.

@@ -13,6 +13,7 @@ use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_shard::ReactorBackend;
 use ringlog_wire::api::quorum::SharedCommit;
 
+use crate::activity::BrokerActivity;
 use crate::audit::{AuditCounts, AuditLog};
 use crate::cpu_limit::CpuLimitStatus;
 use crate::internal_errors::InternalErrors;
@@ -216,6 +217,8 @@ pub struct BackupStatus {
 pub struct ProcessStatus {
     /// What the shards and the agents report about mirrors.
     pub mirrors: MirrorReports,
+    /// What the shards report about their clients.
+    pub activity: BrokerActivity,
     /// Present while the broker has no active controller.
     pub controller_outage: Option<ControllerOutage>,
     /// Present if this node has a controller, as a single node does.

@@ -9,11 +9,13 @@
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_api::EncodedResponse;
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::Principal;
+use ringlog_metrics::activity::{ConnectionIdentity, Traffic};
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits::ClientIdentity;
 use ringlog_shard::buf::ReceiveChunk;
@@ -182,6 +184,10 @@ pub struct ClientSession<S> {
     pub has_waited_for_output: bool,
     /// What the connection has carried since the shard last measured its work.
     pub traffic: ConnectionTraffic,
+    /// What it has carried since the shard last measured its clients.
+    pub activity: Traffic,
+    /// The client for which `activity` counts; see `node::clients::activity`.
+    pub identity: Option<Arc<ConnectionIdentity>>,
     /// The frames and bytes that the connection has used in the current turn.
     pub share: ConnectionShare,
     /// The part of the first buffered request that is not in `input`.
@@ -215,6 +221,8 @@ pub struct ClientSession<S> {
     pub software: Option<Box<(String, String)>>,
     /// The shard's clock when bytes last arrived, milliseconds.
     pub active_ms: i64,
+    /// The shard's clock when the connection was accepted, milliseconds.
+    pub opened_ms: i64,
 }
 
 impl<S: Deref<Target = [u8]>> ClientSession<S> {
@@ -227,6 +235,8 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
             pooled: None,
             has_waited_for_output: false,
             traffic: ConnectionTraffic::default(),
+            activity: Traffic::default(),
+            identity: None,
             share: ConnectionShare::default(),
             slots: VecDeque::new(),
             first: 0,
@@ -247,6 +257,7 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
             listener,
             software: None,
             active_ms: now_ms,
+            opened_ms: now_ms,
         }
     }
 
@@ -446,6 +457,9 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         let slot = &mut self.slots[usize::try_from(index).expect("a small index")];
         let ResponseSlot::Waiting(started) = *slot else { panic!("a request is answered once") };
         self.unanswered_bytes -= started.bytes as usize;
+        self.activity.requests += 1;
+        self.activity.bytes_in += u64::from(started.bytes);
+        self.activity.bytes_out += size as u64;
         self.traffic.requests += 1;
         self.traffic.bytes += u64::from(started.bytes) + size as u64;
         self.traffic.field_bytes += response.as_ref().map_or(0, |sent| sent.bytes.len() as u64);

@@ -8,12 +8,13 @@ use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metadata::{PartitionImage, TopicPartition};
 use ringlog_metrics::TopicCounters;
+use ringlog_metrics::activity::Traffic;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::Partition;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
-use ringlog_storage::FileId;
 use ringlog_storage::journal::{JournalFences, JournalUsage};
+use ringlog_storage::{FileId, GrowthMeter};
 
 use crate::files::scan::ScannedRange;
 use crate::files::segment_file::{Lease, SegmentFile};
@@ -44,6 +45,8 @@ pub(crate) struct PortableState {
     pub scanned: ScannedRange,
     /// The address for the answers of the bucket, from the log's first request on.
     pub identity: Option<LogIdentity>,
+    /// How fast the log grows.
+    pub growth: GrowthMeter,
 }
 
 /// An open log between two shards. It has no chunk, and no operation in flight.
@@ -111,6 +114,8 @@ pub struct LocalReplica {
     pub(crate) partition_epoch: i32,
     /// The traffic counters since the log came to this shard.
     pub(crate) counts: TopicCounters,
+    /// The bytes and the batches of `counts` that [`LocalReplica::take_appended`] has returned.
+    pub(crate) appended_taken: (u64, u64),
     /// The log's estimated work since `OpenLogs::take_work`.
     pub(crate) work: u64,
     /// The log's place in each kind of journal.
@@ -134,13 +139,14 @@ impl LocalReplica {
         partition: Partition<LogMemory>,
         is_damaged: bool,
     ) -> LocalReplica {
+        let growth = GrowthMeter::new(partition.log.size_bytes());
         LocalReplica {
             partition,
             topic_partition,
             dir,
             files: Vec::new(),
             state: LogState::Serving,
-            portable: PortableState { is_damaged, ..PortableState::default() },
+            portable: PortableState { is_damaged, growth, ..PortableState::default() },
             is_dirty: false,
             is_changed: true,
             is_checked: Cell::new(false),
@@ -149,6 +155,7 @@ impl LocalReplica {
             waits_to_write: [false; 3],
             partition_epoch: -1,
             counts: TopicCounters::default(),
+            appended_taken: (0, 0),
             work: 0,
             journals: Default::default(),
             shard_held_bytes: 0,
@@ -279,6 +286,35 @@ impl LocalReplica {
         &mut self.counts
     }
 
+    /// What producers have appended since the last call.
+    pub fn take_appended(&mut self) -> Traffic {
+        let TopicCounters { bytes_in, produce_requests, produce_failed, .. } = self.counts;
+        let batches = produce_requests - produce_failed;
+        let (bytes_taken, batches_taken) = self.appended_taken;
+        self.appended_taken = (bytes_in, batches);
+        Traffic {
+            bytes_in: bytes_in - bytes_taken,
+            requests: batches - batches_taken,
+            ..Traffic::default()
+        }
+    }
+
+    /// How fast the log grows.
+    pub fn growth(&self) -> &GrowthMeter {
+        &self.portable.growth
+    }
+
+    /// Adds the log's present size to [`LocalReplica::growth`].
+    pub fn sample_growth(&mut self, uptime_ms: i64, is_in_sync: bool) {
+        let log = &self.partition.log;
+        if is_in_sync {
+            let cleanup = log.config().cleanup;
+            self.portable.growth.sample(uptime_ms, log.size_bytes(), !cleanup.delete);
+        } else {
+            self.portable.growth.skip_to(log.size_bytes());
+        }
+    }
+
     /// The log's part of [`LogStore::producers_count`](crate::LogStore::producers_count).
     pub fn producers_counted(&self) -> usize {
         self.producers_counted
@@ -324,6 +360,7 @@ impl LocalReplica {
             work: _,
             // This shard has added them to its own counters, which must not fall.
             counts: _,
+            appended_taken: _,
             // The new shard reads the epoch in its metadata, and reports the offsets once more.
             partition_epoch: _,
             reported: _,

@@ -266,6 +266,11 @@ impl<M> LogStore<M> {
         self.logs.add_work(log_key, work);
     }
 
+    /// The logs that have had work since [`LogStore::take_work`].
+    pub fn working(&self) -> &[LogKey] {
+        self.logs.working()
+    }
+
     /// The logs that have had work since the last call, each with that work.
     pub fn take_work(&mut self) -> Vec<(LogKey, u64)> {
         self.logs.take_work()

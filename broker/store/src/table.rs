@@ -228,6 +228,11 @@ impl OpenLogs {
         }
     }
 
+    /// The logs that have had work since [`OpenLogs::take_work`].
+    pub fn working(&self) -> &[LogKey] {
+        &self.working
+    }
+
     /// The logs that have had work since the last call, each with that work.
     pub fn take_work(&mut self) -> Vec<(LogKey, u64)> {
         let take = |key| Some((key, std::mem::take(&mut self.replicas.get_mut(key)?.work)));

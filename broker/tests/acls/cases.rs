@@ -661,7 +661,8 @@ fn cluster() -> Vec<Case> {
                 topics: vec![AlterReplicaLogDirTopic { name: OTHER.into(), partitions: vec![0] }],
             }] }),
         case!(describe_log_dirs DescribeLogDirsResponse "" [(Describe, CLUSTER)]
-            |_| DescribeLogDirsRequest { topics: Some(vec![DescribableLogDirTopic {
+            |_| DescribeLogDirsRequest { include_growth: false,
+                topics: Some(vec![DescribableLogDirTopic {
                 topic: T.into(), partitions: vec![0],
             }]) }),
         case!(elect_leaders ElectLeadersResponse "" [(Alter, CLUSTER)]

@@ -43,6 +43,7 @@ export class Broker {
 
   async start(flags = [], options = {}) {
     const { protocol = 'PLAINTEXT', http = this.http, memory = '512M', env } = options;
+    this.restart = () => this.start(flags, options);
     const dirs = (options.disks ?? ['data']).map((name) => join(this.dir, name));
     const log = openSync(join(OUTPUT, `${this.kafka}.log`), 'w');
     this.process = spawn(join(BINARIES, 'ringlog'), [
@@ -86,9 +87,9 @@ export class Broker {
 }
 
 /** Starts three nodes that are brokers and controllers. */
-export function startCluster() {
+export function startCluster(flags = []) {
   const nodes = [new Broker(), new Broker(), new Broker()];
   const voters = nodes.map((node, index) => `${index + 1}@${node.controller}`).join();
   return Promise.all(nodes.map((node, index) =>
-    node.start(['--node-id', `${index + 1}`, '--voters', voters, '--shards', '1'])));
+    node.start(['--node-id', `${index + 1}`, '--voters', voters, '--shards', '1', ...flags])));
 }

@@ -1,10 +1,12 @@
 //! The options with which the commands reach a cluster.
 
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use clap::Args;
 use ringlog_client::{Admin, BootstrapServers, Result, SecurityConfig};
 
+use crate::output::warn;
 use crate::time;
 
 /// The options with which a command reaches a cluster.
@@ -48,8 +50,32 @@ impl ConnectArgs {
     ///
     /// # Errors
     /// As for [`SecurityArgs::bootstrap`] and [`Admin::connect`].
-    pub fn admin(&self) -> Result<Admin> {
-        Admin::connect(&self.bootstrap()?)
+    pub fn admin(&self) -> Result<CommandAdmin> {
+        Admin::connect(&self.bootstrap()?).map(CommandAdmin)
+    }
+}
+
+/// A command's handle of a cluster. When the command is done with it, it says on standard error
+/// what its answers have lacked.
+pub struct CommandAdmin(Admin);
+
+impl Deref for CommandAdmin {
+    type Target = Admin;
+
+    fn deref(&self) -> &Admin {
+        &self.0
+    }
+}
+
+impl DerefMut for CommandAdmin {
+    fn deref_mut(&mut self) -> &mut Admin {
+        &mut self.0
+    }
+}
+
+impl Drop for CommandAdmin {
+    fn drop(&mut self) {
+        self.gaps.texts().for_each(warn);
     }
 }
 

@@ -14,6 +14,7 @@ use ringlog_wire::text::parse_size;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::connect::ConnectArgs;
+use crate::filter::{FilterArgs, MessageFilter};
 use crate::line::MessageLine;
 use crate::names::TopicName;
 use crate::output::{json_line, printable, warn};
@@ -47,10 +48,12 @@ pub struct ConsumeArgs {
     /// Begin with the newest COUNT messages of all partitions together
     #[arg(long, group = "start", value_name = "COUNT")]
     last: Option<usize>,
+    #[command(flatten)]
+    filter: FilterArgs,
     /// Wait for new messages until you press Ctrl-C
     #[arg(long, short)]
     follow: bool,
-    /// Stop after this many messages
+    /// Stop after printing this many messages
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     max_messages: Option<u64>,
     /// Leave out the messages of aborted and open transactions
@@ -87,6 +90,7 @@ enum OutputField {
 /// Writes messages to standard output, and knows when to stop.
 struct MessagePrinter<'a> {
     args: &'a ConsumeArgs,
+    filter: MessageFilter,
     out: BufWriter<StdoutLock<'static>>,
     is_terminal: bool,
     decoder: Option<MessageDecoder<'static>>,
@@ -108,10 +112,7 @@ impl MessagePrinter<'_> {
                 warn(&format!("partition {}: {why}", message.partition));
                 self.gaps += 1;
             }
-            None => {
-                self.print(message);
-                self.left -= 1;
-            }
+            None => self.print(message),
         }
         if self.is_done() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
@@ -142,7 +143,12 @@ impl MessagePrinter<'_> {
         self.left == 0 || self.failure.is_some()
     }
 
+    /// Writes a message if it is wanted. The filter needs its decoded form.
     fn write(&mut self, message: &Message) -> io::Result<()> {
+        if self.left == 0 || !self.filter.matches(message) {
+            return Ok(());
+        }
+        self.left -= 1;
         if self.args.json {
             return self.out.write_all(json_line(&MessageLine::of(message)).as_bytes());
         }
@@ -236,6 +242,7 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
     let registry = args.registry.client(&brokers.clone().with_timeout(DECODE_TIMEOUT))?;
     let mut printer = MessagePrinter {
         args,
+        filter: MessageFilter::new(&args.filter)?,
         decoder: (!args.raw)
             .then(|| MessageDecoder::new(SchemaWorkers::default(), RegistrySchemas(registry))),
         undecoded: DecodingQueue::default(),

@@ -13,7 +13,8 @@ use serde_json::json;
 use crate::connect::ConnectArgs;
 use crate::names::{GroupName, GroupNames};
 use crate::output::{
-    confirm, each, json_line, not_confirmed, numbers, or_dash, printable, say, warn,
+    check_complete, confirm, each, json_line, json_with_gaps, not_confirmed, numbers, or_dash,
+    printable, say, warn,
 };
 use crate::{table, time};
 
@@ -120,13 +121,16 @@ pub fn run(args: &GroupArgs, out: &mut String) -> Result<()> {
     match &args.command {
         GroupCommand::List => {
             let groups = read(admin, &[])?;
-            *out += &if args.json { json_line(&groups) } else { list(&groups) };
+            *out += &if args.json { json_with_gaps(&groups, &admin.gaps) } else { list(&groups) };
+            check_complete(&admin.gaps)?;
         }
         GroupCommand::Describe(names) => {
             let mut groups = read(admin, &names.get())?;
+            let completeness = check_complete(&admin.gaps);
             admin.explain_lag(&mut groups);
             let texts = || groups.iter().map(description).collect::<Vec<_>>().join("\n");
-            *out += &if args.json { json_line(&groups) } else { texts() };
+            *out += &if args.json { json_with_gaps(&groups, &admin.gaps) } else { texts() };
+            completeness?;
         }
         GroupCommand::Reset(reset_args) => reset(admin, reset_args, args.json, out)?,
         GroupCommand::Delete(names) if names.get().is_empty() => {
@@ -163,8 +167,8 @@ fn read(admin: &mut Admin, names: &[String]) -> Result<Vec<GroupDescription>> {
 
 fn list(groups: &[GroupDescription]) -> String {
     let row = |it: &GroupDescription| {
-        let members = it.members.len().to_string();
-        vec![it.name.clone(), it.state.clone(), it.kind.clone(), members, or_dash(it.lag)]
+        let members = or_dash((!it.is_undescribed).then_some(it.members.len()));
+        vec![it.name.clone(), it.state.clone(), it.kind.clone(), members, it.lag.to_string()]
     };
     let rows: Vec<_> = groups.iter().map(row).collect();
     table::render(&["GROUP", "STATE", "TYPE", "MEMBERS", "LAG"], &rows)
@@ -200,7 +204,7 @@ fn description(group: &GroupDescription) -> String {
     };
     let GroupDescription { name, state, kind, coordinator, .. } = group;
     let members = group.members.len();
-    let lag = or_dash(group.lag);
+    let lag = group.lag;
     let mut text = printable(&format!(
         "group {name}  state {state}  type {kind}  coordinator {coordinator}  members {members}  \
          lag {lag}"
@@ -274,7 +278,14 @@ fn preview(plan: &ResetPlan) -> String {
     };
     let rows: Vec<_> = plan.partitions.iter().map(row).collect();
     let head = ["TOPIC", "PARTITION", offset_heading(plan.is_share), "NEW OFFSET", "NEW LAG"];
-    let table = table::render(&head, &rows);
+    let mut table = table::render(&head, &rows);
+    if let Some(first) = plan.without_offset.first() {
+        table += &format!(
+            "The reset leaves out {} without a committed offset, such as {first}. Consumers begin \
+             there by their auto.offset.reset. --topic includes them.\n",
+            counted(plan.without_offset.len(), "partition", "partitions")
+        );
+    }
     match plan.members {
         0 if plan.is_new => table + "The group does not exist. The reset creates it.",
         0 => table,

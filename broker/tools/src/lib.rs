@@ -6,6 +6,7 @@
 //! [`settings`] shows and changes settings and log levels, and [`transaction`] ends hanging
 //! transactions. [`kafka_script`] stands in for Kafka's scripts in the container image. [`schema`]
 //! manages a schema registry through the client in [`registry`]. [`mirror`] copies another cluster.
+//! [`traffic`] shows who uses the cluster.
 //!
 //! Invariant: a command prints only its result on standard output. A failure gives the exit code of
 //! its kind ([`output::report`]) and one sentence that says what to do.
@@ -16,9 +17,10 @@ pub mod cluster;
 pub mod connect;
 pub mod consume;
 pub mod encoding;
+pub mod filter;
 pub mod group;
 pub mod kafka_script;
-mod line;
+pub mod line;
 pub mod local;
 pub mod log;
 pub mod mirror;
@@ -34,5 +36,6 @@ pub mod settings;
 pub mod table;
 pub mod time;
 pub mod topic;
+pub mod traffic;
 pub mod transaction;
 pub mod user;

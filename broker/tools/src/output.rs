@@ -7,9 +7,11 @@ use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use ringlog_client::{Error, ErrorKind, Result};
+pub use ringlog_client::size;
+use ringlog_client::{Error, ErrorKind, Gaps, Result};
 use ringlog_shard::blocking::print_line;
 use serde::Serialize;
+use serde_json::{Value, json};
 
 /// The first failure of a write to standard output.
 static OUTPUT_FAILURE: OnceLock<io::Error> = OnceLock::new();
@@ -118,6 +120,35 @@ pub fn json_line(value: &impl Serialize) -> String {
     escape_controls(text, |character| format!("\\u{:04x}", u32::from(character))) + "\n"
 }
 
+/// Like [`json_line`]. If the answer has `gaps`, its object gets them as the field `gaps`. In an
+/// array, each object does.
+pub fn json_with_gaps(value: &impl Serialize, gaps: &Gaps) -> String {
+    if gaps.is_empty() {
+        return json_line(value);
+    }
+    let mut value = json!(value);
+    let objects = match &mut value {
+        Value::Array(objects) => objects.as_mut_slice(),
+        object => std::slice::from_mut(object),
+    };
+    for object in objects {
+        object["gaps"] = json!(gaps);
+    }
+    json_line(&value)
+}
+
+/// Ends a command that has printed a list. An entry that is missing can carry no mark, so a script
+/// learns of it from the exit code.
+///
+/// # Errors
+/// The list may lack entries.
+pub fn check_complete(gaps: &Gaps) -> Result<()> {
+    if gaps.lacks_entries() {
+        return Err(Error::new(ErrorKind::Unavailable, "the list is incomplete"));
+    }
+    Ok(())
+}
+
 /// A value, or `-` if it is not known.
 pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or("-".into(), |value| value.to_string())
@@ -127,15 +158,6 @@ pub fn or_dash(value: Option<impl ToString>) -> String {
 pub fn numbers(numbers: &[i32]) -> String {
     let words: Vec<String> = numbers.iter().map(i32::to_string).collect();
     or_dash((!words.is_empty()).then(|| words.join(",")))
-}
-
-/// A size in bytes for people, such as `1.5 MiB`.
-pub fn size(bytes: i64) -> String {
-    let units = (1..).zip(["KiB", "MiB", "GiB", "TiB"]).map(|(at, name)| (1i64 << (10 * at), name));
-    match units.take_while(|(unit, _)| *unit <= bytes).last() {
-        Some((unit, name)) => format!("{:.1} {name}", bytes as f64 / unit as f64),
-        None => format!("{bytes} B"),
-    }
 }
 
 /// Runs `action` for each name, also after it has failed for one. The error has the kind of the

@@ -8,7 +8,7 @@ use ringlog_metadata::{group_config, mistaken_names, no_effect, topic_config};
 use serde_json::json;
 
 use crate::connect::ConnectArgs;
-use crate::output::{json_line, printable, warn};
+use crate::output::{json_line, json_with_gaps, printable, warn};
 use crate::table;
 
 /// The arguments of `ringlog settings`.
@@ -150,7 +150,7 @@ pub fn check_change(
 }
 
 /// Says which of the settings that were just `set` do not change what a broker does.
-fn warn_of_idle_settings(admin: &mut Admin, scope: &ConfigScope, set: &BTreeMap<String, String>) {
+fn warn_of_idle_settings(scope: &ConfigScope, set: &BTreeMap<String, String>) {
     for name in set.keys() {
         let why = match scope {
             ConfigScope::Broker(_) | ConfigScope::Cluster => no_effect::of_broker(name),
@@ -162,18 +162,24 @@ fn warn_of_idle_settings(admin: &mut Admin, scope: &ConfigScope, set: &BTreeMap<
             warn(&format!("{name} is stored, but only Apache Kafka's brokers obey it"));
         }
     }
+}
+
+/// A sentence about each broker whose own value keeps a change of the cluster's defaults from it.
+pub fn overrides(
+    admin: &mut Admin,
+    scope: &ConfigScope,
+    set: &BTreeMap<String, String>,
+    delete: &[String],
+) -> Vec<String> {
     if *scope != ConfigScope::Cluster {
-        return;
+        return Vec::new();
     }
-    // The change has been made, so a broker that cannot be asked does not fail the command.
-    for id in admin.running_brokers().unwrap_or_default() {
-        for own in admin.settings(&ConfigScope::Broker(id)).unwrap_or_default() {
-            if own.source == SettingSource::Broker && set.contains_key(&own.name) {
-                let remedy = format!("`ringlog settings delete --broker {id} {}`", own.name);
-                warn(&format!("broker {id} keeps its own value, until you run {remedy}"));
-            }
-        }
-    }
+    let overriding = admin.overriding_brokers(&Vec::from_iter(set.keys().chain(delete)));
+    let sentences = overriding.into_iter().map(|(id, name)| {
+        let remedy = format!("`ringlog settings delete --broker {id} {name}`");
+        format!("broker {id} keeps its own value, until you run {remedy}")
+    });
+    sentences.collect()
 }
 
 /// Runs `ringlog settings`, and writes its result to `out`.
@@ -189,7 +195,8 @@ pub fn run(args: &SettingsArgs, out: &mut String) -> Result<()> {
                 Some(text) => it.name.contains(text),
                 None => *all || it.source != SettingSource::Default,
             });
-            *out += &if args.json { json_line(&settings) } else { list(&settings) };
+            *out +=
+                &if args.json { json_with_gaps(&settings, &admin.gaps) } else { list(&settings) };
             return Ok(());
         }
         SettingsCommand::Set { scope, settings } => (scope.get(), pairs(settings)?, &[][..]),
@@ -197,11 +204,17 @@ pub fn run(args: &SettingsArgs, out: &mut String) -> Result<()> {
     };
     check_change(admin, &scope, &set, delete)?;
     admin.change_settings(&scope, &set, delete)?;
-    warn_of_idle_settings(admin, &scope, &set);
+    warn_of_idle_settings(&scope, &set);
+    let overrides = overrides(admin, &scope, &set, delete);
+    overrides.iter().for_each(|sentence| warn(sentence));
     *out += &if args.json {
         // A value may be a password.
         let names = Vec::from_iter(set.keys());
-        json_line(&json!({"scope": scope.to_string(), "set": names, "deleted": delete}))
+        let mut object = json!({"scope": scope.to_string(), "set": names, "deleted": delete});
+        if !overrides.is_empty() {
+            object["overrides"] = json!(overrides);
+        }
+        json_with_gaps(&object, &admin.gaps)
     } else {
         printable(&format!("updated the settings of {scope}")) + "\n"
     };

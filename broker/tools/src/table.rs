@@ -8,8 +8,9 @@ use crate::output::printable;
 /// cells. The longest name of a partition fits.
 const WIDTH_MAX: u16 = 300;
 
-/// Whether a cell is a number, with or without a unit of size.
+/// Whether a cell is a number, with or without a unit.
 fn is_number(cell: &str) -> bool {
+    let cell = cell.trim_start_matches(">=").trim_end_matches("/s").trim_end_matches(" %");
     let number = cell.split_once(' ').filter(|(_, unit)| unit.ends_with('B')).map(|it| it.0);
     number.map_or(cell.parse::<i64>().is_ok(), |number| number.parse::<f64>().is_ok())
 }

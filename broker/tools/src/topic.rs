@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use ringlog_client::{
     Admin, ConfigScope, ConsumingGroup, Error, ErrorKind, NewTopic, PartitionDescription,
     PartitionHealth, RecordsToDelete, Result, StartPosition, TopicDescription, TopicSummary,
-    counted,
+    counted, trim_remarks,
 };
 use ringlog_metadata::internal_topics::dependents_of;
 use ringlog_wire::ErrorCode;
@@ -14,7 +14,9 @@ use serde_json::{Value, json};
 
 use crate::connect::ConnectArgs;
 use crate::names::{TopicName, TopicNames};
-use crate::output::{confirm, each, json_line, numbers, or_dash, printable, say, size, warn};
+use crate::output::{
+    check_complete, confirm, each, json_with_gaps, numbers, or_dash, printable, say, size, warn,
+};
 use crate::settings::{self, pairs};
 use crate::{table, time};
 
@@ -42,7 +44,7 @@ pub enum TopicCommand {
         /// Leave out internal topics, such as __consumer_offsets
         #[arg(long)]
         exclude_internal: bool,
-        /// Also show the partitions, messages, size and health of each topic
+        /// Also show the partitions, offsets, size and health of each topic
         #[arg(long, short)]
         long: bool,
     },
@@ -144,11 +146,17 @@ pub struct AlterArgs {
 /// What is wrong, and what to do where that is known.
 pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
     let admin = &mut args.connect.admin()?;
-    let mut tell = |text: String, object: Value| {
-        if args.json { out.push_str(&json_line(&object)) } else { out.push_str(&text) }
-    };
+    let mut results = Vec::new();
+    let done = run_command(admin, args, &mut |text, object| results.push((text, object)));
+    for (text, object) in results {
+        *out += &if args.json { json_with_gaps(&object, &admin.gaps) } else { text };
+    }
+    done.and_then(|()| check_complete(&admin.gaps))
+}
+
+fn run_command(admin: &mut Admin, args: &TopicArgs, tell: Tell<'_>) -> Result<()> {
     match &args.command {
-        TopicCommand::Create(args) => create(admin, args, &mut tell),
+        TopicCommand::Create(args) => create(admin, args, tell),
         TopicCommand::List { exclude_internal, long } if *long || args.json => {
             let mut topics = admin.list_topics()?;
             topics.retain(|topic| !(*exclude_internal && topic.is_internal));
@@ -157,13 +165,13 @@ pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
         }
         TopicCommand::List { exclude_internal, .. } => {
             let names = admin.topic_names(!exclude_internal)?;
-            out.extend(names.iter().map(|name| printable(name) + "\n"));
+            tell(names.iter().map(|name| printable(name) + "\n").collect(), json!(names));
             Ok(())
         }
         TopicCommand::Describe { topics, unhealthy } => {
-            describe(admin, &topics.get(), *unhealthy, &mut tell)
+            describe(admin, &topics.get(), *unhealthy, tell)
         }
-        TopicCommand::Alter(args) => alter(admin, args, &mut tell),
+        TopicCommand::Alter(args) => alter(admin, args, tell),
         TopicCommand::Delete { topics, .. } if topics.get().is_empty() => {
             Err(Error::invalid("name the topics to delete"))
         }
@@ -180,14 +188,14 @@ pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
             let question = format!("Delete {} with all records?", topics.get().join(", "));
             confirm(&question, *yes || is_script && !is_needed)?;
             let deleted = admin.delete_topics(&topics.get());
-            each(&topics.get(), |name| tell_deleted(name, &deleted[name], *if_exists, &mut tell))
+            each(&topics.get(), |name| tell_deleted(name, &deleted[name], *if_exists, tell))
         }
         TopicCommand::Consumers(topic) => {
             let readers = admin.readers_of(topic.get())?;
             tell(consumers(&readers), json!(readers));
             Ok(())
         }
-        TopicCommand::DeleteRecords(trim) => delete_records(admin, trim, args.json, &mut tell),
+        TopicCommand::DeleteRecords(trim) => delete_records(admin, trim, args.json, tell),
     }
 }
 
@@ -196,7 +204,7 @@ type Tell<'a> = &'a mut dyn FnMut(String, Value);
 
 fn consumers(readers: &[ConsumingGroup]) -> String {
     let row = |ConsumingGroup { name, state, kind, members, lag }: &ConsumingGroup| {
-        vec![name.clone(), kind.clone(), state.clone(), members.to_string(), or_dash(*lag)]
+        vec![name.clone(), kind.clone(), state.clone(), members.to_string(), lag.to_string()]
     };
     let head = ["GROUP", "TYPE", "STATE", "MEMBERS", "LAG"];
     table::render(&head, &readers.iter().map(row).collect::<Vec<_>>())
@@ -208,16 +216,20 @@ fn delete_records(admin: &mut Admin, args: &TrimArgs, is_json: bool, tell: Tell<
     }
     let first_kept =
         args.before_offset.map(StartPosition::Offset).or(args.before.map(StartPosition::Time));
+    let first_kept = first_kept.unwrap_or(StartPosition::End);
     let name = args.topic.get();
-    let plan = admin.plan_trim(name, &args.partition, first_kept.unwrap_or(StartPosition::End))?;
+    let plan = admin.plan_trim(name, &args.partition, first_kept.clone())?;
     let offsets = plan.iter().map(|it| it.before - it.start).sum::<i64>();
     let offsets = counted(offsets, "offset", "offsets");
     if !plan.is_empty() && !is_json {
         let row = |it: &RecordsToDelete| {
-            vec![it.partition.to_string(), span(Some(it.start), Some(it.before))]
+            let [start, before, end] = [it.start, it.before, it.end].map(Some);
+            vec![it.partition.to_string(), span(start, before), span(before, end)]
         };
         let rows: Vec<_> = plan.iter().map(row).collect();
-        say(table::render(&["PARTITION", "OFFSETS TO DELETE"], &rows).trim_end());
+        let head = ["PARTITION", "OFFSETS TO DELETE", "OFFSETS TO KEEP"];
+        say(table::render(&head, &rows).trim_end());
+        trim_remarks(&plan, &first_kept).iter().for_each(|remark| say(remark));
     }
     confirm(&format!("Delete {offsets} for good?"), args.yes || plan.is_empty())?;
     admin.trim(name, &plan)?;
@@ -279,7 +291,7 @@ fn list(topics: &[TopicSummary]) -> String {
             in_words(it.health).into(),
         ]
     };
-    let head = ["TOPIC", "PARTITIONS", "REPLICAS", "MESSAGES", "SIZE", "HEALTH"];
+    let head = ["TOPIC", "PARTITIONS", "REPLICAS", "OFFSETS", "SIZE", "HEALTH"];
     table::render(&head, &topics.iter().map(row).collect::<Vec<_>>())
 }
 

@@ -5,7 +5,7 @@ use ringlog_client::{OpenTransaction, Result};
 
 use crate::connect::ConnectArgs;
 use crate::names::TopicName;
-use crate::output::{json_line, or_dash, printable};
+use crate::output::{check_complete, json_with_gaps, or_dash, printable};
 use crate::{table, time};
 
 /// The arguments of `ringlog transaction`.
@@ -57,11 +57,11 @@ pub fn run(args: &TransactionArgs, out: &mut String) -> Result<()> {
         TransactionCommand::List { name, topic, hanging, json } => {
             let mut open = admin.open_transactions(name.as_deref().or(topic.as_deref()))?;
             open.retain(|it| it.is_hanging == Some(true) || !hanging);
-            *out += &if *json { json_line(&open) } else { list(&open) };
+            *out += &if *json { json_with_gaps(&open, &admin.gaps) } else { list(&open) };
             if *hanging && !open.is_empty() {
                 Err("some transactions hang, and cannot be settled yet".into())
             } else {
-                Ok(())
+                check_complete(&admin.gaps)
             }
         }
         TransactionCommand::Abort { topic, partition, start_offset } => {

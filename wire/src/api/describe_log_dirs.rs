@@ -17,6 +17,9 @@ messages! {
     DescribeLogDirsRequest, flexible 2 {
         /// The topics; null for all.
         topics: Option<Vec<DescribableLogDirTopic>> => 0+, null 0+, default Some(Vec::new());
+        /// Ringlog's own field, which Kafka ignores: whether the response should have the fields
+        /// `producer_bytes` and `growth`.
+        include_growth: bool => 2+ ignorable, tag 10010;
     }
 
     /// One topic of the request.
@@ -99,6 +102,8 @@ messages! {
         usable_bytes: i64 => 4+ ignorable, default -1;
         /// Whether the directory accepts no new partitions.
         is_cordoned: bool => 5+ ignorable;
+        /// Ringlog's own field: the bytes that producers may add until they are refused, or -1.
+        producer_bytes: i64 => 2+ ignorable, tag 10010, default -1;
     }
 
     /// A topic in a directory.
@@ -119,6 +124,23 @@ messages! {
         offset_lag: i64 => 0+;
         /// Whether this is a future replica, which is being moved into this directory.
         is_future_key: bool => 0+;
+        /// Ringlog's own field: how the size will change.
+        growth: ReplicaGrowth => 2+ ignorable, tag 10010, default ReplicaGrowth::default();
+    }
+
+    /// How fast a replica grows, and what retention will take from its disk. -1 stands for never,
+    /// or for no limit.
+    ReplicaGrowth, flexible 2 {
+        /// The bytes that it has gained in an average second of late, before retention.
+        bytes_per_second: f64 => 0+;
+        /// The size beyond which retention does not let it grow.
+        bytes_max: i64 => 0+, default -1;
+        /// For how many milliseconds new records stay, until their whole segment has expired.
+        kept_ms: i64 => 0+, default -1;
+        /// In how many milliseconds its oldest segment expires.
+        first_expiry_ms: i64 => 0+, default -1;
+        /// In how many milliseconds its newest segment expires.
+        last_expiry_ms: i64 => 0+, default -1;
     }
 }
 

@@ -54,6 +54,9 @@ messages! {
         cluster_authorized_operations: i32 => 8-10, default OPERATIONS_UNKNOWN;
         /// The error code of the whole request.
         error_code: ErrorCode => 13+ ignorable;
+        /// Ringlog's own field, which only its tools get: whether the broker reaches no active
+        /// controller, so that the response may be out of date.
+        lacks_controller: bool => 9+ ignorable, tag 10001;
     }
 
     /// A broker.

@@ -74,12 +74,13 @@ fn list_offsets_version_11() {
 
 #[test]
 fn describe_log_dirs_version_5() {
-    check(5, DescribeLogDirsRequest { topics: None }, &[&[0, 0]]);
+    check(5, DescribeLogDirsRequest { topics: None, include_growth: false }, &[&[0, 0]]);
     let partition = DescribeLogDirsPartition {
         partition_index: 1,
         partition_size: 2,
         offset_lag: 3,
         is_future_key: false,
+        growth: Default::default(),
     };
     let topic = DescribeLogDirsTopic { name: "t".to_owned(), partitions: vec![partition] };
     let result = DescribeLogDirsResult {
@@ -89,6 +90,7 @@ fn describe_log_dirs_version_5() {
         total_bytes: 5,
         usable_bytes: 4,
         is_cordoned: true,
+        producer_bytes: -1,
     };
     let response = DescribeLogDirsResponse {
         shards: Vec::new(),

@@ -16,7 +16,7 @@ fn lagging() -> GroupDescription {
         id: "m".into(),
         instance_id: None,
         client_id: "c".into(),
-        host: "h".into(),
+        host: "10.0.0.1".into(),
         assignment: BTreeMap::from([("t".into(), vec![0])]),
         tasks: None,
     };
@@ -59,6 +59,11 @@ fn stall(facts: &mut LagFacts, key: PartitionKey, health: PartitionHealth) {
     facts.stalled.insert(key, (health, "Why.".into()));
 }
 
+fn throttle(facts: &mut LagFacts, address: &str) {
+    let throttled = ThrottledUser { user: "ann".into(), quota: "consumer_byte_rate".into() };
+    facts.throttled.insert((address.parse().unwrap(), "c".into()), throttled);
+}
+
 /// Each case has the kinds of its causes, and some words of the last cause.
 #[rustfmt::skip]
 const CASES: &[(Change, &[&str], &str)] = &[
@@ -95,6 +100,10 @@ const CASES: &[(Change, &[&str], &str)] = &[
     (|_, facts| { facts.start_offsets.insert(key(), 5); }, &[], ""),
     (|_, facts| { facts.start_offsets.insert(key(), 6); }, &["below_start"], "t-0 (offset 6)"),
     (|group, facts| { facts.start_offsets.insert(key(), 6); group.kind = "share".into() }, &[], ""),
+    (|_, facts| throttle(facts, "10.0.0.1"), &["throttled"],
+     r#"consumer_byte_rate throttles the user "ann" with the client id "c" at 10.0.0.1."#),
+    (|_, facts| throttle(facts, "10.0.0.2"), &[], ""),
+    (|group, facts| { throttle(facts, "10.0.0.1"); commit(group, Some(9)) }, &[], ""),
     (|group, _| commit(group, Some(10)), &["beyond_end"], "the end of t-0"),
 ];
 

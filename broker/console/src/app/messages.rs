@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use regex::bytes::{Regex, RegexBuilder};
 use ringlog_client::{
-    Admin, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, StartPosition,
+    Admin, Consumer, Error, ErrorKind, GapKind, Message, Payload, ReadOptions, StartPosition,
+    counted,
 };
 use ringlog_metrics::clocks::Clocks;
 use ringlog_schemas::{DecodingQueue, MessageDecoder, names_schema};
+use ringlog_tools::filter::{FilterArgs, MessageFilter};
 use serde::{Deserialize, Serialize};
 
 use super::problem::ConsoleError;
@@ -21,10 +22,13 @@ use super::problem::ConsoleError;
 const PAGE: usize = 100;
 /// How many bytes of a key and of a value a list shows.
 const PREVIEW_BYTES: usize = 512;
-/// How many bytes of a key, of a value and of the headers a filter searches, and a list decodes.
-const SEARCHED_BYTES: usize = 64 << 10;
+/// How many bytes of a key, of a value and of the headers a list without a filter decodes.
+const DECODED_BYTES: usize = 64 << 10;
 /// How many bytes of a key, of a value and of the headers the view of one message shows.
-const SHOWN_BYTES: usize = 256 << 10;
+pub(super) const SHOWN_BYTES: usize = 256 << 10;
+/// How many bytes of each a filter searches, and a download has. That is 8 times the default of
+/// `message.max.bytes`.
+pub(super) const WHOLE_BYTES: usize = 8 << 20;
 /// How many offsets at the end of each partition are read first. One of them may be the marker of a
 /// transaction.
 const FIRST_PIECE: i64 = 2;
@@ -32,8 +36,6 @@ const FIRST_PIECE: i64 = 2;
 const PIECE_GROWTH: i64 = 8;
 /// The most offsets of a piece. The next search reads an unfinished piece again.
 const PIECE_MAX: i64 = 4096;
-/// The longest text of a filter, in bytes.
-const FILTER_BYTES_MAX: usize = 256;
 const SCAN_TIME_MAX: Duration = Duration::from_secs(2);
 const SCAN_BYTES_MAX: usize = 32 << 20;
 /// The live view asks every second, so these two limits are divided by this number for it.
@@ -79,7 +81,7 @@ pub(super) struct FoundMessages {
 struct MessageScan<'a> {
     decoder: &'a MessageDecoder<'a>,
     topic: String,
-    filter: Option<Regex>,
+    filter: Option<MessageFilter>,
     undecoded: DecodingQueue,
     wants_newest: bool,
     /// Whether several partitions are read. A single partition is ordered by its offsets alone.
@@ -92,6 +94,8 @@ struct MessageScan<'a> {
     /// room in it.
     left_over: Offsets,
     searched: u64,
+    /// How many of those did not match, but were too large or could not be read.
+    unsearched: u64,
     bytes_left: usize,
     until: Instant,
     clocks: Clocks,
@@ -103,15 +107,8 @@ impl<'a> MessageScan<'a> {
         clocks: Clocks,
         decoder: &'a MessageDecoder<'a>,
     ) -> Result<Self, ConsoleError> {
-        let too_long = || ConsoleError::invalid("The text of the filter is too long.");
-        let filter = match search.text.len() {
-            0 => None,
-            1..=FILTER_BYTES_MAX => {
-                let mut filter = RegexBuilder::new(&regex::escape(&search.text));
-                Some(filter.case_insensitive(true).build().map_err(|_| too_long())?)
-            }
-            _ => return Err(too_long()),
-        };
+        let args = FilterArgs { contains: Some(search.text.clone()), ..FilterArgs::default() };
+        let filter = (!search.text.is_empty()).then(|| MessageFilter::new(&args)).transpose()?;
         let share = if search.after.is_some() { LIVE_SHARE } else { 1 };
         Ok(MessageScan {
             decoder,
@@ -124,6 +121,7 @@ impl<'a> MessageScan<'a> {
             latest_times: BTreeMap::new(),
             left_over: Offsets::new(),
             searched: 0,
+            unsearched: 0,
             bytes_left: SCAN_BYTES_MAX / share as usize,
             until: (clocks.now)() + SCAN_TIME_MAX / share,
             clocks,
@@ -160,8 +158,10 @@ impl<'a> MessageScan<'a> {
     fn keep_matches(&mut self) {
         while !self.undecoded.is_empty() {
             for message in self.take_decoded() {
-                if self.filter.as_ref().is_some_and(|filter| matches(filter, &message)) {
+                if self.filter.as_ref().is_some_and(|filter| filter.matches(&message)) {
                     self.keep(message);
+                } else if is_cut(&message) || message.problem.is_some() {
+                    self.unsearched += 1;
                 }
             }
         }
@@ -240,7 +240,7 @@ impl<'a> MessageScan<'a> {
             let options = ReadOptions {
                 partitions,
                 start,
-                bytes_max: SEARCHED_BYTES,
+                bytes_max: if self.filter.is_some() { WHOLE_BYTES } else { DECODED_BYTES },
                 ..ReadOptions::new(&self.topic)
             };
             let mut consumer = Consumer::open(admin, &options)?;
@@ -289,13 +289,9 @@ impl<'a> MessageScan<'a> {
     }
 }
 
-fn matches(filter: &Regex, message: &Message) -> bool {
-    let searched = |payload: &Payload| match &payload.decoded {
-        Some(Ok(decoded)) => filter.is_match(decoded.json.as_bytes()),
-        _ => filter.is_match(&payload.bytes),
-    };
-    message.payloads().any(searched)
-        || message.headers.iter().any(|header| filter.is_match(header.name.as_bytes()))
+/// Whether a part of a message is missing.
+pub(super) fn is_cut(message: &Message) -> bool {
+    message.headers_omitted > 0 || message.payloads().any(Payload::is_cut)
 }
 
 fn preview(mut message: Message) -> Message {
@@ -310,7 +306,7 @@ fn preview(mut message: Message) -> Message {
     message
 }
 
-/// Partitions that have no leader are left out.
+/// Partitions that have no leader are left out, which is a gap.
 pub(super) fn search(
     admin: &mut Admin,
     search: MessageSearch,
@@ -340,20 +336,28 @@ pub(super) fn search(
         (floors, is_complete)
     };
     let searched = scan.searched;
+    if scan.unsearched > 0 {
+        let messages = counted(scan.unsearched, "message was", "messages were");
+        let text = format!(
+            "{messages} too large for the console to search in full, or could not be read. \
+             `ringlog consume --contains` has no limit."
+        );
+        admin.gaps.note(GapKind::Messages, text);
+    }
     Ok(FoundMessages { messages: scan.into_page(), searched, next, older, is_complete })
 }
 
-/// One message, with much more of its key and value than a list shows.
+/// One message. Its key, its value and its headers are each cut to `bytes_max`.
 pub(super) fn one(
     admin: &mut Admin,
     topic: &str,
     partition: i32,
     offset: i64,
+    bytes_max: usize,
 ) -> Result<Message, Error> {
     let partitions = vec![partition];
     let start = StartPosition::Offset(offset);
-    let options =
-        ReadOptions { partitions, start, bytes_max: SHOWN_BYTES, ..ReadOptions::new(topic) };
+    let options = ReadOptions { partitions, start, bytes_max, ..ReadOptions::new(topic) };
     let mut first = None;
     Consumer::open(admin, &options)?.poll(admin, Duration::ZERO, &mut |message| {
         first = Some(message);

@@ -8,6 +8,7 @@
 //! - The console has no rights of its own. It never uses the node's credentials or certificate, and
 //!   shows the node's own figures only to a user whom the cluster lets describe it.
 //! - A GET request changes nothing.
+//! - Every answer of an operation names its gaps, in the header [`GAPS`].
 
 mod assets;
 mod clients;
@@ -24,7 +25,7 @@ use std::time::{Duration, Instant};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, Method, Request, StatusCode};
-use ringlog_client::{Error, ErrorKind};
+use ringlog_client::{Error, ErrorKind, GapKind, Gaps, NO_CONTROLLER};
 use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, HttpListen};
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::ShardQuery;
@@ -61,6 +62,10 @@ const LOGIN_BYTES_MAX: usize = 32 << 10;
 const BODY_BYTES_MAX: usize = 2 << 20;
 /// How often the shards are sampled, and old sessions and connections are ended.
 const TICK: Duration = Duration::from_secs(5);
+
+/// The header that says what an answer lacks, with one parameter `gap` for each sentence. It is in
+/// the form of a URL's query.
+const GAPS: &str = "x-ringlog-gaps";
 
 const HAS_PROXY: &str = "This request has come through a proxy, so other machines may reach the \
                          console. Choose who may use it with --console login or --console open.";
@@ -374,7 +379,16 @@ impl Console {
             };
             // A panic also drops the operation's Kafka client, which may be in mid-request.
             let clients = console.clients()?;
-            let response = contain(|| clients.with(&user, |admin| (operation.run)(admin, &call)));
+            let response = contain(|| {
+                clients.with(&user, |admin| {
+                    admin.gaps = Gaps::default();
+                    let body = (operation.run)(admin, &call)?;
+                    if node.status.lock().controller_outage.is_some() {
+                        admin.gaps.note(GapKind::Controller, NO_CONTROLLER);
+                    }
+                    Ok(with_gaps(build_response(StatusCode::OK, JSON, body), &admin.gaps))
+                })
+            });
             let response = response.unwrap_or_else(|panic| {
                 let now = (console.clocks.now)();
                 node.status.lock().internal_errors.add_request(now, "console", &panic);
@@ -388,7 +402,7 @@ impl Console {
             }
             response
         });
-        Ok(build_response(StatusCode::OK, JSON, response.await.map_err(|_| ConsoleError::busy())??))
+        response.await.map_err(|_| ConsoleError::busy())?
     }
 
     async fn health(&self) -> Value {
@@ -404,4 +418,14 @@ impl Console {
         };
         serde_json::from_slice(&body).unwrap_or_default()
     }
+}
+
+fn with_gaps(mut response: HttpResponse, gaps: &Gaps) -> HttpResponse {
+    if !gaps.is_empty() {
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        let query = query.extend_pairs(gaps.texts().map(|text| ("gap", text))).finish();
+        let value = HeaderValue::try_from(query).expect("a query has only visible characters");
+        response.headers_mut().insert(GAPS, value);
+    }
+    response
 }

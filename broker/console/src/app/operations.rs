@@ -14,7 +14,8 @@ use std::sync::{Arc, Mutex};
 
 use hyper::Method;
 use ringlog_client::{
-    Admin, ConfigScope, Error, ErrorKind, PartitionSelection, ResetPlan, ResetTarget,
+    Admin, ConfigScope, Error, ErrorKind, Message, PartitionSelection, ResetPlan, ResetTarget,
+    TotalLag,
 };
 use ringlog_config::Config;
 use ringlog_metadata::access::{Principal, Resource};
@@ -25,6 +26,7 @@ use ringlog_mirror::status::MirrorStatus;
 use ringlog_schemas::{MessageDecoder, SchemaWorkers};
 use ringlog_tools::acl::Acl;
 use ringlog_tools::encoding::MessageEncoders;
+use ringlog_tools::line::MessageLine;
 use ringlog_tools::registry::{DECODE_TIMEOUT, RegistrySchemas, RestClient};
 use ringlog_tools::settings;
 use ringlog_wire::sasl::Secret;
@@ -36,8 +38,10 @@ use super::messages;
 use super::problem::{ConsoleError, parse};
 use crate::lock::lock;
 
-/// The most groups whose lag the list of groups has.
-const DESCRIBED_GROUPS_MAX: usize = 500;
+/// How many groups are described at a time. Only their rows are kept.
+const GROUPS_PER_STEP: usize = 500;
+/// The most rows of each table of the traffic.
+const BUSIEST_MAX: usize = 100;
 
 /// The JSON of the response.
 type OperationResult = Result<Vec<u8>, ConsoleError>;
@@ -68,6 +72,15 @@ const fn post(
 static OPERATIONS: &[ConsoleOperation] = &[
     ConsoleOperation { method: Method::GET, name: "overview", needs_health: true, run: overview },
     get("cluster", cluster),
+    get("capacity", |admin, _| {
+        let status = admin.cluster_status()?;
+        json(admin.capacity(&status)?)
+    }),
+    get("traffic", |admin, call| {
+        let order = parse(json!(call.parameter::<String>("order")?).to_string().as_bytes())?;
+        json(admin.traffic(order, BUSIEST_MAX)?)
+    }),
+    get("connections", |admin, _| json(admin.connections()?)),
     get("topics", |admin, _| json(admin.list_topics()?)),
     get("topic", topics::describe),
     get("topic/consumers", |admin, call| {
@@ -83,6 +96,7 @@ static OPERATIONS: &[ConsoleOperation] = &[
         json(messages::search(admin, parse(call.body)?, call.node.clocks, &call.decoder())?)
     }),
     get("message", message),
+    get("message/whole", whole_message),
     post("produce", topics::produce),
     get("groups", groups),
     get("group", group),
@@ -280,7 +294,8 @@ fn change_settings(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult
         ConfigScope::Loggers(id) => format!("Loggers:{id}"),
     };
     let changed = settings::check_change(admin, &scope, &set, &delete)
-        .and_then(|()| admin.change_settings(&scope, &set, &delete));
+        .and_then(|()| admin.change_settings(&scope, &set, &delete))
+        .map(|()| json!({ "overrides": settings::overrides(admin, &scope, &set, &delete) }));
     call.audited("change-setting", &resource, changed)
 }
 
@@ -306,12 +321,34 @@ struct NameParameter {
     name: String,
 }
 
-fn message(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
+/// The message that the parameters name. Each of its parts is cut to `bytes_max`.
+fn named_message(
+    admin: &mut Admin,
+    call: &ConsoleCall<'_>,
+    bytes_max: usize,
+) -> Result<Message, ConsoleError> {
     let topic: String = call.parameter("topic")?;
-    let mut message =
-        messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?;
-    call.decoder().decode(&topic, &mut message);
+    let partition = call.parameter("partition")?;
+    Ok(messages::one(admin, &topic, partition, call.parameter("offset")?, bytes_max)?)
+}
+
+fn message(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
+    let mut message = named_message(admin, call, messages::SHOWN_BYTES)?;
+    call.decoder().decode(&call.parameter::<String>("topic")?, &mut message);
     json(message)
+}
+
+/// A message with its exact bytes, in the form that `ringlog produce --input json` reads.
+fn whole_message(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
+    let message = named_message(admin, call, messages::WHOLE_BYTES)?;
+    if let Some(why) = message.problem {
+        return Err(Error::refused(why).into());
+    }
+    if messages::is_cut(&message) {
+        let why = "This message is too large for the console. `ringlog consume --json` prints it.";
+        return Err(Error::refused(why).into());
+    }
+    json(MessageLine::of(&message))
 }
 
 fn group(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
@@ -321,22 +358,28 @@ fn group(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
 }
 
 fn groups(admin: &mut Admin, _: &ConsoleCall<'_>) -> OperationResult {
-    let mut listed = admin.list_groups()?;
-    let others = listed.split_off(listed.len().min(DESCRIBED_GROUPS_MAX));
-    let described = admin.describe_listed(listed)?.into_iter().map(|it| {
-        let topics: BTreeSet<_> = it.partitions.iter().map(|it| &it.topic).collect();
-        json!({
-            "name": it.name,
-            "kind": it.kind,
-            "state": it.state,
-            "members": it.members.len(),
-            "topics": topics,
-            "lag": it.lag,
-        })
-    });
-    let others =
-        others.iter().map(|it| json!({ "name": it.name, "kind": it.kind, "state": it.state }));
-    json(Value::from_iter(described.chain(others)))
+    #[derive(Serialize)]
+    struct GroupRow {
+        name: String,
+        kind: String,
+        state: String,
+        members: Option<usize>,
+        topics: BTreeSet<String>,
+        #[serde(flatten)]
+        lag: TotalLag,
+    }
+    let mut rows = Vec::new();
+    for listed in admin.list_groups()?.chunks(GROUPS_PER_STEP) {
+        rows.extend(admin.describe_listed(listed.to_vec())?.into_iter().map(|group| GroupRow {
+            members: (!group.is_undescribed).then_some(group.members.len()),
+            topics: group.partitions.into_iter().map(|partition| partition.topic).collect(),
+            name: group.name,
+            kind: group.kind,
+            state: group.state,
+            lag: group.lag,
+        }));
+    }
+    json(rows)
 }
 
 fn plan_reset(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {

@@ -1,12 +1,13 @@
 // The cluster: its brokers, its controllers, its unhealthy partitions and its recent elections.
 
 import { useData } from '../api.js';
-import { count, time } from '../format.js';
+import { atLeast, count, time } from '../format.js';
 import { Badge, Card, Empty, Figures, Heading, Health, Loaded, Notice } from '../parts/basics.js';
 import { prose, urgency, worstFirst } from '../parts/basics.js';
 import { Table, numbers } from '../parts/table.js';
 import { html } from '../preact.js';
 import { link } from '../route.js';
+import { Capacity } from './capacity.js';
 
 const partitionColumn = {
   title: 'Partition',
@@ -16,6 +17,11 @@ const partitionColumn = {
     html`<a href=${link('topics', topic, 'partitions')}>${topic}-${partition}</a>`,
 };
 
+function brokerState({ is_fenced: isDown, is_answering: isAnswering }) {
+  if (isAnswering) return html`<${Badge} tone="good">Running<//>`;
+  return html`<${Badge} tone="bad">${isDown ? 'Down' : 'No answer'}<//>`;
+}
+
 const brokerColumns = (nodeId) => [
   {
     title: 'Broker',
@@ -23,11 +29,7 @@ const brokerColumns = (nodeId) => [
       <a href=${link('cluster', id)}><strong>Broker ${id}</strong></a>
       ${id === nodeId && html`<span class="quiet"> (this node)</span>`}`,
   },
-  {
-    title: 'State',
-    show: ({ is_fenced: isDown }) =>
-      html`<${Badge} tone=${isDown ? 'bad' : 'good'}>${isDown ? 'Down' : 'Running'}<//>`,
-  },
+  { title: 'State', show: brokerState },
   { title: 'Address', kind: 'wide', show: (it) => html`<code>${it.address}</code>` },
   { title: 'Rack', show: (it) => it.rack ?? '–' },
   numbers('Leaders', 'leaders'),
@@ -90,7 +92,10 @@ function Quorum({ quorum, is_quorum_hidden: isHidden }) {
 function Details({ status, elections, nodeId }) {
   const { brokers, problems, warnings, quorum } = status;
   const unhealthy = status.unhealthy_partitions.toSorted(worstFirst);
-  const running = brokers.filter((it) => !it.is_fenced).length;
+  const running = brokers.filter((it) => it.is_answering).length;
+  // The partitions of a silent broker look healthy until a controller has fenced it.
+  const isCounted = brokers.every((it) => it.is_answering || it.is_fenced);
+  const partial = unhealthy.length ? atLeast(count(unhealthy.length)) : 'Not known';
   return html`
     ${problems.length > 0 && html`
       <${Notice} tone="bad" title="The cluster needs attention" lines=${problems} />`}
@@ -99,7 +104,7 @@ function Details({ status, elections, nodeId }) {
       ['Brokers running', `${running} of ${brokers.length}`],
       ['Active controller', quorum ? `Node ${quorum.leader}` : '–'],
       ['Partitions', count(status.partitions)],
-      ['Unhealthy partitions', count(unhealthy.length)],
+      ['Unhealthy partitions', isCounted ? count(unhealthy.length) : partial],
     ]} />
     ${unhealthy.length > 0 && html`
       <${Card} title="Unhealthy partitions">
@@ -109,6 +114,7 @@ function Details({ status, elections, nodeId }) {
     <${Card} title="Brokers">
       <${Table} label="Brokers" columns=${brokerColumns(nodeId)} rows=${brokers} />
     <//>
+    <${Capacity} />
     <${Quorum} ...${status} />
     <${Card} title="Recent elections" note="Changes of partition leaders that this node has seen">
       <${Table} label="Elections" columns=${ELECTION_COLUMNS} rows=${elections} pageSize=${10}

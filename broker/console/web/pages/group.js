@@ -1,7 +1,7 @@
 // One group: its lag over time, its partitions and its members.
 
 import { query, useData } from '../api.js';
-import { compact, count } from '../format.js';
+import { compact, count, lag } from '../format.js';
 import { Card, Empty, Figures, Heading, Loaded, Notice } from '../parts/basics.js';
 import { Chart } from '../parts/chart.js';
 import { DeleteDialog, DialogButton } from '../parts/dialogs.js';
@@ -124,7 +124,7 @@ function Details({ group }) {
     ${group.problem && html`<${Notice} tone="warn" lines=${[group.problem]} />`}
     ${group.lag_causes && html`<${Causes} causes=${group.lag_causes} />`}
     <${Figures} items=${[
-      ['Lag', count(group.lag)],
+      ['Lag', lag(group)],
       ['Members', count(group.members.length)],
       ['Protocol', group.kind, group.assignor],
       ['Coordinator', `Broker ${group.coordinator}`],

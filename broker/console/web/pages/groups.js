@@ -3,7 +3,7 @@
 import { useData } from '../api.js';
 import { plural } from '../format.js';
 import { Badge, Card, Empty, Heading, Loaded, Search, matches } from '../parts/basics.js';
-import { Table, numbers } from '../parts/table.js';
+import { LAG, Table, numbers } from '../parts/table.js';
 import { html, useState } from '../preact.js';
 import { link } from '../route.js';
 
@@ -31,7 +31,7 @@ const COLUMNS = [
   { title: 'Type', by: (it) => it.kind, show: (it) => it.kind },
   { title: 'Topics', kind: 'wide', show: topics },
   numbers('Members', 'members'),
-  numbers('Lag', 'lag'),
+  LAG,
 ];
 
 export function Groups() {

@@ -1,11 +1,13 @@
 // The messages of a topic: the latest, live, or from an offset or a time.
 
-import { LATER, call, query, repeat, useData } from '../api.js';
-import { bytes, count, plural, time, timeInput } from '../format.js';
-import { Card, Choice, Empty, Failure, Loading, Notice, Search } from '../parts/basics.js';
+import { LATER, call, query, repeat, useData, useSource } from '../api.js';
+import { ZONE, bytes, count, plural, time, timeInput } from '../format.js';
+import { useMarks } from '../marks.js';
+import { Card, Choice, Empty, Failure, Loading, Notice, Search, toast } from '../parts/basics.js';
 import { Icon } from '../parts/icons.js';
 import { Payload, Preview } from '../parts/payload.js';
-import { html, useEffect, useLayoutEffect, useState } from '../preact.js';
+import { html, useEffect, useLayoutEffect, useMemo, useState } from '../preact.js';
+import { useParameters } from '../route.js';
 
 const MODES = { latest: 'Latest', live: 'Live', offset: 'From offset', time: 'From time' };
 const OUTCOMES = {
@@ -17,6 +19,25 @@ const LIVE_ROWS_MAX = 200;
 
 const idOf = (message) => `${message.partition}/${message.offset}`;
 
+/** The form that the parameters of the address stand for. */
+function formOf({ mode, partition = '', text = '', offset = '0', at }) {
+  const ms = Date.parse(at);
+  return {
+    mode: Object.hasOwn(MODES, mode) ? mode : 'latest',
+    partition: /^\d+$/.test(partition) ? partition : '',
+    text,
+    offset: /^\d+$/.test(offset) ? offset : '0',
+    at: timeInput(ms >= 0 ? ms : Date.now() - 3600e3),
+  };
+}
+
+/** The parameters of the address for a form. The time is in UTC, so a link works in any zone. */
+function parametersOf({ mode, partition, text, offset, at }) {
+  const start = { offset: { offset }, time: { at: new Date(at).toJSON() } }[mode];
+  const all = { mode: mode === 'latest' ? '' : mode, ...start, partition, text };
+  return Object.entries(all).filter(([, value]) => value);
+}
+
 /** The body of the request for what the form says. */
 function searchOf(topic, { mode, partition, text, offset, at }) {
   const starts = { offset: { offset: Number(offset) }, time: { time: new Date(at).getTime() } };
@@ -27,12 +48,13 @@ function searchOf(topic, { mode, partition, text, offset, at }) {
 /** Runs a search. While `isLive`, it asks for newer messages every second. */
 function useMessages(search, isLive, version) {
   const [state, setState] = useState({});
+  const source = useSource();
   useEffect(() => {
     let [isWanted, after] = [true, undefined];
     setState({});
-    const stop = repeat(isLive && 1, async (isRefresh) => {
+    const stop = repeat(source, isLive && 1, async (ask) => {
       try {
-        const found = await call('messages', { ...search, after }, { isRefresh });
+        const found = await ask('messages', { ...search, after });
         if (found === LATER || !isWanted) return found;
         const [isFirst, fresh] = [!after, search.start ? found.messages : found.messages.reverse()];
         after = found.next;
@@ -53,9 +75,19 @@ function useMessages(search, isLive, version) {
   return state;
 }
 
+/** Saves a whole message in the form that `ringlog produce --input json` reads. */
+async function download(topic, partition, offset) {
+  const message = await call(query('message/whole', { topic, partition, offset }));
+  const href = URL.createObjectURL(new Blob([JSON.stringify(message), '\n']));
+  const name = `${topic}-${partition}-${offset}.json`;
+  Object.assign(document.createElement('a'), { href, download: name }).click();
+  URL.revokeObjectURL(href);
+}
+
 function Details({ topic, partition, offset }) {
   const { data, error } = useData(query('message', { topic, partition, offset }));
   if (!data) return error ? html`<${Failure} error=${error} />` : html`<${Loading} />`;
+  const save = () => download(topic, partition, offset).catch((error) => toast(error.message));
   return html`
     ${data.problem && html`<${Notice} tone="bad" lines=${[data.problem]} />`}
     ${data.transaction && html`<${Notice} tone="warn" lines=${[OUTCOMES[data.transaction]]} />`}
@@ -73,7 +105,8 @@ function Details({ topic, partition, offset }) {
           ${data.headers.map(({ name, value }) => html`
             <dt>${name}</dt><dd><${Preview} of=${value} /></dd>`)}
         </dl>
-      </div>`}`;
+      </div>`}
+    ${!data.problem && html`<p><button class="button" onClick=${save}>Download</button></p>`}`;
 }
 
 function Row({ topic, message }) {
@@ -107,7 +140,8 @@ const List = ({ topic, rows }) => html`
     <table class="messages" aria-label="Messages">
       <thead>
         <tr>
-          <th>Time</th><th class="number">Partition</th><th class="number">Offset</th>
+          <th>Time in ${ZONE}</th>
+          <th class="number">Partition</th><th class="number">Offset</th>
           <th>Key</th><th>Value</th><th class="number">Size</th>
         </tr>
       </thead>
@@ -146,13 +180,20 @@ function Tools({ topic, form, onSubmit }) {
     </form>`;
 }
 
-function nothing({ mode, text }, found, isFirstPage) {
+/** What to say in place of no rows. With `hasGaps`, a part of the topic has not been seen. */
+function nothing({ mode, text, partition }, found, isFirstPage, hasGaps) {
   if (mode === 'live') return ['Waiting for messages', 'New messages appear here as they arrive.'];
+  if (!found.is_complete) {
+    const button = mode === 'latest' ? 'Older' : 'Next';
+    return ['Nothing found so far', `The search has stopped at its limit. "${button}" goes on.`];
+  }
+  if (hasGaps) return ['Nothing found in the rest', 'The notice above says what is left out.'];
   if (text) {
-    const where = found.is_complete ? 'Try another text.' : 'Only a part was searched so far.';
-    return ['No message matches', where];
+    const title = isFirstPage ? 'No message matches' : 'No further message matches';
+    return [title, mode === 'latest' ? 'Try another text.' : `Try another text or ${mode}.`];
   }
   if (mode === 'latest' && !isFirstPage) return ['No older messages', 'Go back to newer ones.'];
+  if (mode === 'latest' && partition) return ['This partition has no messages', 'Try another one.'];
   if (mode === 'latest') return ['This topic has no messages', 'Produce one, and it appears here.'];
   return ['No messages from here on', `Try an earlier ${mode}.`];
 }
@@ -169,10 +210,13 @@ function summary({ mode, text }, { found, rows, isSampled }) {
 
 /** `version` changes when the user has produced a message. */
 export function Messages({ topic, version }) {
-  const at = timeInput(Date.now() - 3600e3);
-  const [form, setForm] = useState({ mode: 'latest', partition: '', text: '', offset: '0', at });
-  // The offsets at which each further page begins.
-  const [pages, setPages] = useState([]);
+  const [parameters, setParameters] = useParameters();
+  const form = useMemo(() => formOf(parameters), [parameters]);
+  // The offsets at which each further page begins. They belong to one form.
+  const [paging, setPaging] = useState({});
+  const pages = paging.form === form ? paging.pages : [];
+  const setPages = (pages) => setPaging({ form, pages });
+  const hasGaps = useMarks().length > 0;
   const [shows, setShows] = useState(0);
   const search = searchOf(topic, form);
   const isLatest = form.mode === 'latest';
@@ -181,11 +225,10 @@ export function Messages({ topic, version }) {
   const result = useMessages(search, form.mode === 'live', version + shows);
   const { found, rows, error } = result;
   function show(form) {
-    setForm(form);
-    setPages([]);
+    setParameters(parametersOf(form));
     setShows(shows + 1);
   }
-  const [title, advice] = found ? nothing(form, found, !pages.length) : [];
+  const [title, advice] = found ? nothing(form, found, !pages.length, hasGaps) : [];
   return html`
     <${Card} actions=${html`<${Tools} topic=${topic} form=${form} onSubmit=${show} />`}>
       ${error && html`<${Failure} error=${error} />`}

@@ -2,6 +2,7 @@
 
 import { query, useData } from '../api.js';
 import * as format from '../format.js';
+import { useMarks } from '../marks.js';
 import { Card, Choice, Empty, Figures, Heading, Loaded, Meter, Notice } from '../parts/basics.js';
 import { Chart, Histogram } from '../parts/chart.js';
 import { Table, numbers } from '../parts/table.js';
@@ -29,10 +30,12 @@ function Warnings({ health, cluster }) {
 }
 
 function Problems({ health, cluster }) {
+  const isUncertain = useMarks().length > 0;
   const lines = merged(health?.reasons, cluster?.problems);
   if (lines.length) {
     return html`<${Notice} tone="bad" title="Something needs your attention" lines=${lines} />`;
   }
+  if (isUncertain) return null;
   const brokers = cluster && `${format.plural(cluster.brokers.length, 'broker')} running`;
   const title = cluster
     ? `Everything works: ${brokers}, ${format.plural(cluster.partitions, 'partition')} in sync.`
@@ -156,9 +159,10 @@ const BROKER_COLUMNS = [
 function ClusterTraffic({ brokers }) {
   const loads = brokers.map((broker) => broker.load).filter(Boolean);
   const total = (field) => sum(loads.map((load) => load[field]));
-  const running = brokers.filter((broker) => !broker.is_fenced).length;
-  const note = loads.length < running
-    ? `The sums have only the ${loads.length} of ${running} brokers that tell their rates`
+  const unfenced = brokers.filter((broker) => !broker.is_fenced).length;
+  const running = brokers.filter((broker) => broker.is_answering).length;
+  const note = loads.length < unfenced
+    ? `The sums have only the ${loads.length} of ${unfenced} brokers that tell their rates`
     : 'In the last 10 seconds';
   return html`
     <${Figures} items=${[

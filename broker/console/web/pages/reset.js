@@ -1,7 +1,7 @@
 // The dialog that resets a group's offsets. It shows what it will do first.
 
 import { call } from '../api.js';
-import { count, plural, timeInput } from '../format.js';
+import { ZONE, count, plural, timeInput } from '../format.js';
 import { Notice, toast } from '../parts/basics.js';
 import { PreviewDialog } from '../parts/dialogs.js';
 import { Field, useFields } from '../parts/forms.js';
@@ -18,11 +18,13 @@ const TARGETS = {
 
 const move = ({ committed, new_offset: offset }) => offset - (committed ?? offset);
 
+const change = (it) => (it.committed == null ? '–' : (move(it) > 0 ? '+' : '') + count(move(it)));
+
 const COLUMNS = [
   { title: 'Partition', kind: 'wide', show: (it) => `${it.topic}-${it.partition}` },
   numbers('Now', 'committed'),
   numbers('New', 'new_offset'),
-  { title: 'Change', kind: 'number', show: (it) => (move(it) > 0 ? '+' : '') + count(move(it)) },
+  { title: 'Change', kind: 'number', show: change },
 ];
 
 function effect({ partitions }) {
@@ -30,11 +32,23 @@ function effect({ partitions }) {
   return `The group will read ${plural(sum(-1), 'message')} again, and skip ${count(sum(1))}.`;
 }
 
+/** The partitions without a committed offset are missing from the sums of `effect`. */
+function remarks({ partitions, without_offset: leftOut }) {
+  const fresh = partitions.filter((it) => it.committed == null);
+  return [
+    fresh.length && `Besides, ${plural(fresh.length, 'partition')} will get a first offset.`,
+    leftOut.length && `The reset leaves out ${plural(leftOut.length, 'partition')} without a ` +
+      `committed offset, such as ${leftOut[0]}. Consumers begin there by their auto.offset.reset. ` +
+      'Choose the topic to include them.',
+  ].filter(Boolean);
+}
+
 const running = ({ members }) =>
   `Stop the group's ${plural(members, 'consumer')} first, and preview again.`;
 
 const describe = (plan) => html`
   <p role="status"><strong>${effect(plan)}</strong></p>
+  ${remarks(plan).length > 0 && html`<${Notice} tone="warn" lines=${remarks(plan)} />`}
   <div class="card">
     <${Table} label="Preview" columns=${COLUMNS} rows=${plan.partitions} pageSize=${100} />
   </div>
@@ -76,7 +90,7 @@ export function ResetDialog({ group, onDone }) {
         <//>
       </div>
       ${kind === 'time' && html`
-        <${Field} label="Time">
+        <${Field} label="Time" hint="In ${ZONE}">
           <input type="datetime-local" step="1" required ...${bound('time')} />
         <//>`}
       ${kind === 'offset' && html`

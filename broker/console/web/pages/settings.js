@@ -2,7 +2,8 @@
 
 import { call, query, useData } from '../api.js';
 import { bytes, duration } from '../format.js';
-import { Badge, Card, Check, Empty, Loaded, Search, matches, toast } from '../parts/basics.js';
+import { Badge, Card, Check, Empty, Loaded, Notice, Search } from '../parts/basics.js';
+import { matches, toast } from '../parts/basics.js';
 import { Dialog, DialogButton } from '../parts/dialogs.js';
 import { Field } from '../parts/forms.js';
 import { Table, actions } from '../parts/table.js';
@@ -37,8 +38,11 @@ function EditDialog({ scope, setting, onDone }) {
     const change = usesDefault
       ? { set: {}, delete: [setting.name] }
       : { set: { [setting.name]: value }, delete: [] };
-    await call('settings/change', { scope: target === 'cluster' ? target : scope, ...change });
-    toast(`${setting.name} was changed.`);
+    const request = { scope: target === 'cluster' ? target : scope, ...change };
+    const { overrides } = await call('settings/change', request);
+    toast(overrides.length
+      ? `The default of ${setting.name} was changed, but ${overrides.join(', and ')}.`
+      : `${setting.name} was changed.`);
     onDone();
   }
   return html`
@@ -50,6 +54,8 @@ function EditDialog({ scope, setting, onDone }) {
       <//>
       ${!scope.topic && html`
         <${Check} label="For all brokers" value=${isForAll} onChange=${changeTarget} />`}
+      ${isForAll && setting.source === 'broker' && html`
+        <${Notice} tone="warn" lines=${['This broker has its own value, which still wins.']} />`}
       ${setting.source === target && html`
         <${Check} label="Use the default" value=${usesDefault} onChange=${setUsesDefault} />`}
     <//>`;

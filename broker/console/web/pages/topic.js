@@ -1,13 +1,13 @@
 // One topic: its figures, and the tabs with its messages, partitions, consumers and settings.
 
 import { call, query, useData } from '../api.js';
-import { bytes, count, plural } from '../format.js';
+import { atLeast, bytes, count, plural } from '../format.js';
 import { Card, Check, Empty, Figures, Heading, Health, Loaded, Notice } from '../parts/basics.js';
 import { Tabs, prose, tabOf, toast, urgency, worstFirst } from '../parts/basics.js';
 import { DeleteDialog, Dependents, Dialog, DialogButton } from '../parts/dialogs.js';
 import { Field } from '../parts/forms.js';
 import { Icon } from '../parts/icons.js';
-import { Table, numbers } from '../parts/table.js';
+import { LAG, Table, numbers } from '../parts/table.js';
 import { html, useState } from '../preact.js';
 import { link } from '../route.js';
 import { State } from './groups.js';
@@ -22,6 +22,8 @@ const TABS = {
   consumers: 'Consumers',
   settings: 'Settings',
 };
+
+const OFFSETS_NOTE = 'Compaction and transactions leave fewer messages';
 
 const isUnhealthy = (partition) => partition.health !== 'healthy';
 
@@ -116,7 +118,7 @@ const CONSUMER_COLUMNS = [
   { title: 'State', by: (it) => it.state, show: (it) => html`<${State} of=${it.state} />` },
   { title: 'Type', kind: 'wide', by: (it) => it.kind, show: (it) => it.kind },
   numbers('Members', 'members'),
-  numbers('Lag', 'lag'),
+  LAG,
 ];
 
 function Consumers({ name }) {
@@ -132,17 +134,18 @@ function Consumers({ name }) {
     <//>`;
 }
 
-/** The sum of a figure over the partitions, or null if it is known for none. */
-function total(partitions, figure) {
+/** The sum of a figure over the partitions, as far as it is known. */
+function total(partitions, figure, format = count) {
   const known = partitions.map(figure).filter((value) => value != null);
-  return known.length ? known.reduce((sum, value) => sum + value) : null;
+  const text = format(known.length ? known.reduce((sum, value) => sum + value) : null);
+  return known.length && known.length < partitions.length ? atLeast(text) : text;
 }
 
 function Summary({ topic: { partitions, is_tiered: isTiered } }) {
   const unhealthy = partitions.filter(isUnhealthy).sort(worstFirst);
   const tiers = [
-    ['In the bucket', count(total(partitions, IN_BUCKET.by))],
-    ['On disk', count(total(partitions, ON_DISK.by))],
+    ['In the bucket', total(partitions, IN_BUCKET.by)],
+    ['On disk', total(partitions, ON_DISK.by)],
   ];
   const lines = unhealthy.slice(0, 3).map((it) => `Partition ${it.partition}: ${it.problem}`);
   return html`
@@ -150,9 +153,9 @@ function Summary({ topic: { partitions, is_tiered: isTiered } }) {
       <${Notice} tone=${urgency(unhealthy[0].health) > 1 ? 'bad' : 'warn'} lines=${lines}
         title=${plural(unhealthy.length, 'unhealthy partition')} />`}
     <${Figures} items=${[
-      ['Messages', count(total(partitions, between('start_offset', 'end_offset')))],
+      ['Offsets', total(partitions, between('start_offset', 'end_offset')), OFFSETS_NOTE],
       ...(isTiered ? tiers : []),
-      [isTiered ? 'Size on disk' : 'Size', bytes(total(partitions, (it) => it.size_bytes))],
+      [isTiered ? 'Size on disk' : 'Size', total(partitions, (it) => it.size_bytes, bytes)],
       ['Partitions', count(partitions.length)],
       ['Replicas', count(partitions[0]?.replicas.length)],
     ]} />`;

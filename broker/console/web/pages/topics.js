@@ -26,7 +26,7 @@ const COLUMNS = [
   },
   numbers('Partitions', 'partitions'),
   numbers('Replicas', 'replication_factor'),
-  numbers('Messages', 'messages'),
+  numbers('Offsets', 'messages'),
   numbers('Size', 'size_bytes', bytes),
 ];
 

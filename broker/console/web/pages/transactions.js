@@ -2,6 +2,7 @@
 
 import { useData } from '../api.js';
 import { time } from '../format.js';
+import { useMarks } from '../marks.js';
 import { Badge, Card, Empty, Heading, Loaded } from '../parts/basics.js';
 import { ConfirmButton } from '../parts/dialogs.js';
 import { Table, actions, numbers } from '../parts/table.js';
@@ -36,6 +37,9 @@ const columns = (reload) => [
 
 export function Transactions() {
   const open = useData('transactions', 15);
+  const none = useMarks().length
+    ? html`<${Empty} icon="warning" title="No open transaction is known" />`
+    : html`<${Empty} icon="good" title="No transaction is open" />`;
   const hangingFirst = (a, b) => b.is_hanging - a.is_hanging;
   return html`
     <${Heading} title="Transactions" note=${NOTE} />
@@ -44,7 +48,7 @@ export function Transactions() {
         <${Table} label="Open transactions" columns=${columns(open.reload)}
           rows=${all.toSorted(hangingFirst)}
           keyOf=${(it) => `${it.topic} ${it.partition} ${it.producer_id}`}
-          empty=${html`<${Empty} icon="good" title="No transaction is open" />`} />
+          empty=${none} />
       <//>`}
     <//>`;
 }

@@ -1,7 +1,7 @@
 // Deletes the oldest messages of a topic, after a preview of what will be lost.
 
 import { call } from '../api.js';
-import { plural, timeInput } from '../format.js';
+import { ZONE, plural, timeInput } from '../format.js';
 import { Choice, Notice, toast } from '../parts/basics.js';
 import { Dependents, PreviewDialog } from '../parts/dialogs.js';
 import { Field, useFields } from '../parts/forms.js';
@@ -14,14 +14,14 @@ const extent = (plan) => {
   return `${plural(offsets, 'offset')} in ${plural(plan.length, 'partition')}`;
 };
 
-const describe = (plan) => html`
+const describe = ({ plan, remarks }) => html`
   <${Notice} tone="warn" role="status"
-    lines=${[`This deletes ${extent(plan)}, and cannot be undone.`]} />`;
+    lines=${[`This deletes ${extent(plan)}, and cannot be undone.`, ...remarks]} />`;
 
 async function makePlan(wish) {
-  const plan = await call('topic/plan-trim', wish);
-  if (!plan.length) throw new Error('No message is that old.');
-  return plan;
+  const preview = await call('topic/plan-trim', wish);
+  if (!preview.plan.length) throw new Error('No partition begins with a message that is that old.');
+  return preview;
 }
 
 export function TrimDialog({ topic, onDone }) {
@@ -32,7 +32,7 @@ export function TrimDialog({ topic, onDone }) {
   const limits = { time: { time: new Date(at).getTime() }, offset: { offset: Number(offset) } };
   const chosen = partition === '' ? [] : [Number(partition)];
   const wish = { name, partitions: chosen, first_kept: limits[mode] ?? 'end' };
-  async function remove(plan) {
+  async function remove({ plan }) {
     await call('topic/trim', { name, id, plan });
     toast(`Deleted ${extent(plan)}.`);
     onDone();
@@ -44,7 +44,7 @@ export function TrimDialog({ topic, onDone }) {
       <${Choice} label="Which messages" options=${MODES} value=${mode}
         onChange=${(mode) => set('mode', mode)} />
       ${mode === 'time' && html`
-        <${Field} label="Delete the messages before">
+        <${Field} label="Delete the messages before" hint="In ${ZONE}">
           <input type="datetime-local" step="1" required ...${bound('at')} />
         <//>`}
       ${mode === 'offset' && html`

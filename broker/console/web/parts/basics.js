@@ -98,10 +98,7 @@ export const Loading = () =>
 /** Shows `children(data)` once the result of `useData` has data. */
 export function Loaded({ from: { data, error }, children }) {
   if (!data) return html`<${Card}>${error ? html`<${Failure} error=${error} />` : Loading()}<//>`;
-  const title = 'This page is out of date';
-  return html`
-    ${error && html`<${Notice} tone="warn" role="alert" title=${title} lines=${[error.message]} />`}
-    ${children(data)}`;
+  return children(data);
 }
 
 export const Search = ({ label, value, onInput }) => html`
@@ -150,7 +147,8 @@ export function Toasts() {
     function show(event) {
       setText(event.detail);
       clearTimeout(timer);
-      timer = setTimeout(setText, 4000);
+      // A long text needs more time to be read.
+      timer = setTimeout(setText, Math.max(4000, 80 * event.detail.length));
     }
     addEventListener('toast', show);
     return () => removeEventListener('toast', show);

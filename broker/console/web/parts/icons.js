@@ -5,6 +5,7 @@ import { html } from '../preact.js';
 const CIRCLE = 'M10 2.5a7.5 7.5 0 1 0 0 15a7.5 7.5 0 0 0 0-15z';
 const PATHS = {
   overview: 'M2 10.5h3.5l2.5-6.5l4 12l2.5-5.5H18',
+  traffic: 'M4 17V9M10 17V3M16 17v-5',
   topics: 'M10 2.5l7.5 4l-7.5 4l-7.5-4zM2.5 10l7.5 4l7.5-4M2.5 13.5l7.5 4l7.5-4',
   groups: 'M7.5 3.5a3 3 0 1 0 0 6a3 3 0 0 0 0-6zM2 16.5c0-5.5 11-5.5 11 0M13 3.7a3 3 0 0 1 0 5.6' +
     'M15 12.7c1.8.5 3 1.8 3 3.8',

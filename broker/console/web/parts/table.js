@@ -1,6 +1,6 @@
 // A table that sorts its rows and shows one page of them, so 10,000 rows stay quick.
 
-import { count } from '../format.js';
+import { count, lag } from '../format.js';
 import { html, useState } from '../preact.js';
 
 const collator = new Intl.Collator('en', { numeric: true });
@@ -66,6 +66,10 @@ export function Table({ label, columns, rows, empty, keyOf, pageSize = 50 }) {
 /** A column of the numbers in the field `name`. */
 export const numbers = (title, name, format = count) =>
   ({ title, kind: 'number', by: (row) => row[name], show: (row) => format(row[name]) });
+
+/** The column of the lag of groups, which may be partial. */
+export const LAG =
+  { title: 'Lag', kind: 'number', by: (it) => it.lag ?? it.lag_at_least, show: lag };
 
 /** The last column, with the buttons that `show(row)` returns. */
 export const actions = (show) => ({

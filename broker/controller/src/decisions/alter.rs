@@ -11,6 +11,7 @@ use std::fmt::Display;
 
 use ringlog_metadata::cluster::balance;
 use ringlog_metadata::cluster::directories::CORDONED;
+use ringlog_metadata::cluster::maintenance::MAINTENANCE;
 use ringlog_metadata::config_value::{list_items, retired, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
@@ -94,7 +95,7 @@ fn refuse<T>(code: ErrorCode, text: impl Display) -> Result<T, MetadataError> {
 
 /// Whether a record changes a setting on which the choice of a leader depends.
 fn concerns_elections(record: &MetadataRecord) -> bool {
-    let names = ["unclean.leader.election.enable", MIN_INSYNC_REPLICAS];
+    let names = ["unclean.leader.election.enable", MIN_INSYNC_REPLICAS, MAINTENANCE];
     matches!(record, MetadataRecord::Config(config) if names.contains(&config.name.as_str()))
 }
 
@@ -124,7 +125,8 @@ impl Controller {
         } else if !records.is_empty() && self.append_atomic(now_ms, records, out).is_err() {
             results = refuse_all(changes, &too_large());
         } else if concerns_elections {
-            // A topic without a leader gets one as soon as it allows unclean elections.
+            // A topic without a leader gets one as soon as it allows unclean elections, and a
+            // broker in maintenance hands its partitions over.
             self.settle(now_ms, out);
         }
         results

@@ -21,13 +21,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_metadata::cluster::balance::{self, BalancingJob, BalancingTask};
 use ringlog_metadata::image::{NO_LEADER, RESOURCE_BROKER, RESOURCE_TOPIC};
-use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
+use ringlog_metadata::topic_config::{ConfigSources, MIN_INSYNC_REPLICAS};
 use ringlog_metadata::{
     MetadataError, MetadataImage, PartitionImage, TopicImage, TopicPartition, features, tiering,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_partition_reassignments::ReassignablePartition;
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage, UnreachedBroker};
+use ringlog_wire::api::elect_leaders::TopicPartitions;
 use ringlog_wire::api::list_partition_reassignments::PlanStatus;
 use ringlog_wire::records::{ConfigRecord, MetadataRecord};
 
@@ -76,20 +77,36 @@ fn all_partitions(
     })
 }
 
+/// Checks that the replicas which the operator has chosen are enough for `min.insync.replicas`.
+fn check_choice(task: &BalancingTask, sources: ConfigSources<'_>) -> Result<(), String> {
+    let Some((name, wanted)) = task.chosen_count() else { return Ok(()) };
+    let Some(topic) = sources.image.topic_named(name) else { return Ok(()) };
+    let min_isr = sources.min_isr(name, usize::MAX);
+    for (index, partition) in &topic.partitions {
+        if task.concerns(name, *index, &partition.replicas) {
+            let present = partition.replicas.len() - partition.adding.len();
+            balance::check_min_isr(name, min_isr, present, wanted)?;
+        }
+    }
+    Ok(())
+}
+
 /// What in the metadata keeps a round of `task` from beginning, if anything.
-fn obstacle_to(task: BalancingTask, image: &MetadataImage) -> Option<BalancingObstacle> {
+fn obstacle_to(task: &BalancingTask, sources: ConfigSources<'_>) -> Option<BalancingObstacle> {
+    let image = sources.image;
+    // The setting may have been raised since the plan was accepted.
+    if let Err(why) = check_choice(task, sources) {
+        return Some(BalancingObstacle::Refused(why));
+    }
     let needs_all = matches!(task, BalancingTask::Grow | BalancingTask::Balance { .. });
     if let Some(absent) = image.brokers.values().find(|it| needs_all && !it.is_active()) {
         return Some(BalancingObstacle::Absent(absent.id));
     }
     all_partitions(image).find_map(|(topic_partition, it)| {
         let name = || &image.topics[&topic_partition.topic].name;
-        if it.leader == NO_LEADER && task.demands_copy(name(), &it.replicas) {
-            return Some(BalancingObstacle::NoLeader(format!(
-                "{}-{}",
-                name(),
-                topic_partition.index
-            )));
+        let index = topic_partition.index;
+        if it.leader == NO_LEADER && task.demands_change(name(), index, &it.replicas) {
+            return Some(BalancingObstacle::NoLeader(format!("{}-{index}", name())));
         }
         it.is_moving().then_some(BalancingObstacle::Moves)
     })
@@ -172,7 +189,7 @@ impl Controller {
             bytes_left: it.bytes_left,
             bytes_per_second: it.throttle.unwrap_or(0),
             problem: it.problem(),
-            completed: self.sessions.balancer.completed.map(|it| it.to_string()),
+            completed: self.sessions.balancer.completed.as_ref().map(BalancingTask::to_string),
         }
     }
 
@@ -182,13 +199,16 @@ impl Controller {
         let running = balance::planned(self.image()).map(|it| it.task);
         let text = match (BalancingJob::parse(value), running) {
             (None, _) => format!(
-                "{} is not valid. Use `ringlog cluster balance` or `decommission` to set it.",
+                "{} is not valid. Use the commands of `ringlog cluster` to set it.",
                 balance::PLAN
             ),
             (Some(new), Some(task)) if new.task != task && !task.is_automatic() => format!(
                 "The plan `{task}` has not ended. Wait for that, or run `ringlog cluster cancel`."
             ),
-            (Some(_), _) => return Ok(()),
+            (Some(new), _) => match check_choice(&new.task, self.config_sources()) {
+                Ok(()) => return Ok(()),
+                Err(why) => why,
+            },
         };
         Err(MetadataError::new(ErrorCode::InvalidRequest, text))
     }
@@ -262,7 +282,7 @@ impl Controller {
 
     /// Two brokers that would have to replicate from each other, and are not known to be able to. A
     /// broker that leaves gets no replica, so a wrong address does not prevent its removal.
-    fn unreached_broker(&self, task: BalancingTask) -> Option<BalancingObstacle> {
+    fn unreached_broker(&self, task: &BalancingTask) -> Option<BalancingObstacle> {
         let mut obstacle = None;
         for (&by, report) in &self.sessions.balancer.reports {
             let is_reporter_active = self.image().brokers.get(&by).is_some_and(|by| by.is_active());
@@ -287,7 +307,7 @@ impl Controller {
         let job = self.job();
         let is_throttled = balance::throttle(self.image()).is_some();
         let balancer = &mut self.sessions.balancer;
-        let task = job.map(|it| it.task);
+        let task = job.as_ref().map(|it| it.task.clone());
         if task == Some(BalancingTask::Grow) && balancer.status.task != task {
             // A new controller does not know when the last broker has joined.
             balancer.rest_until(now_ms + REST_MS);
@@ -310,8 +330,8 @@ impl Controller {
         balancer.next_search_ms = now_ms + SEARCH_INTERVAL_MS;
         let has_moves = is_throttled || matches!(balancer.phase, BalancingPhase::Moving { .. });
         let step = match job {
-            Some(job) if !has_moves => self.prepare_round(now_ms, job, planned, out),
-            _ => self.watch_moves(now_ms, job, out),
+            Some(job) if !has_moves => self.prepare_round(now_ms, &job, planned, out),
+            job => self.watch_moves(now_ms, job.as_ref(), out),
         };
         let balancer = &mut self.sessions.balancer;
         if let Err(obstacle) = step
@@ -327,15 +347,15 @@ impl Controller {
     fn prepare_round(
         &mut self,
         now_ms: i64,
-        job: BalancingJob,
+        job: &BalancingJob,
         planned: Option<Result<ReassignmentRound, NoBroker>>,
         out: &mut Batches,
     ) -> Result<(), BalancingObstacle> {
-        let step = match (obstacle_to(job.task, self.image()), planned) {
+        let step = match (obstacle_to(&job.task, self.config_sources()), planned) {
             (Some(obstacle), _) => Err(obstacle),
             (None, Some(Ok(round))) => self.begin_moves(now_ms, job, round, out),
             (None, Some(Err(why))) => Err(self.explain(&why)),
-            (None, None) => return self.begin_planning(now_ms, job.task),
+            (None, None) => return self.begin_planning(now_ms, &job.task),
         };
         step.inspect_err(|_| self.sessions.balancer.rest_until(now_ms + REST_MS))
     }
@@ -356,7 +376,7 @@ impl Controller {
     fn begin_planning(
         &mut self,
         now_ms: i64,
-        task: BalancingTask,
+        task: &BalancingTask,
     ) -> Result<(), BalancingObstacle> {
         let image = self.image();
         let balancer = &self.sessions.balancer;
@@ -383,7 +403,7 @@ impl Controller {
         Ok(())
     }
 
-    fn topic_to_plan(&self, task: BalancingTask, topic: &TopicImage) -> plan::TopicModel {
+    fn topic_to_plan(&self, task: &BalancingTask, topic: &TopicImage) -> plan::TopicModel {
         // A partition with fewer replicas than its minimum refuses writes while a further replica
         // catches up. Only an operator may accept that.
         let replicas_min = if task.is_automatic() {
@@ -397,7 +417,8 @@ impl Controller {
                 self.sessions.balancer.usage(topic_partition, &it.replicas);
             let is_fixed = it.leader == NO_LEADER || it.replicas.len() < replicas_min;
             let replicas = it.replicas.clone();
-            plan::PartitionModel { index, replicas, bytes, bytes_per_second, is_fixed }
+            let lagging = replicas.iter().copied().filter(|id| !it.isr.contains(id)).collect();
+            plan::PartitionModel { index, replicas, lagging, bytes, bytes_per_second, is_fixed }
         });
         plan::TopicModel {
             name: topic.name.to_string(),
@@ -411,7 +432,7 @@ impl Controller {
     fn begin_moves(
         &mut self,
         now_ms: i64,
-        job: BalancingJob,
+        job: &BalancingJob,
         round: ReassignmentRound,
         out: &mut Batches,
     ) -> Result<(), BalancingObstacle> {
@@ -435,7 +456,8 @@ impl Controller {
         if partitions > 0 {
             self.store(now_ms, balance::THROTTLE, Some(job.rate.to_string()), out);
             self.append_split(now_ms, batch.records, out);
-            self.sessions.notices.push(OperatorNotice::MovesBegin { task: job.task, partitions });
+            let task = job.task.clone();
+            self.sessions.notices.push(OperatorNotice::MovesBegin { task, partitions });
         } else if let Some(refusal) = refusal {
             return Err(refusal);
         }
@@ -455,7 +477,7 @@ impl Controller {
     fn watch_moves(
         &mut self,
         now_ms: i64,
-        job: Option<BalancingJob>,
+        job: Option<&BalancingJob>,
         out: &mut Batches,
     ) -> Result<(), BalancingObstacle> {
         let moving = RunningReassignments::measure(self.image(), &self.sessions.balancer);
@@ -471,7 +493,7 @@ impl Controller {
         balancer.status.moving_partitions = moving.partitions;
         balancer.status.bytes_left = moving.bytes_left;
         if moving.partitions == 0 {
-            return self.end_round(now_ms, job.map(|it| it.task), out);
+            return self.end_round(now_ms, job.map(|it| &it.task), out);
         }
         if let Some(job) = job
             && self.unreported_broker().is_none()
@@ -489,7 +511,7 @@ impl Controller {
     fn end_round(
         &mut self,
         now_ms: i64,
-        task: Option<BalancingTask>,
+        task: Option<&BalancingTask>,
         out: &mut Batches,
     ) -> Result<(), BalancingObstacle> {
         let was_last =
@@ -497,8 +519,19 @@ impl Controller {
         self.sessions.balancer.rest_until(now_ms + REST_MS);
         self.store(now_ms, balance::THROTTLE, None, out);
         let Some(task) = task else { return Ok(()) };
-        if task != BalancingTask::Relieve {
-            self.elect_preferred_leaders(now_ms, out);
+        match task {
+            BalancingTask::Relieve => {}
+            BalancingTask::Move { topic, index, .. } => {
+                let asked = TopicPartitions { topic: topic.clone(), partitions: vec![*index] };
+                self.elect_preferred_in(now_ms, Some(vec![asked]), out);
+            }
+            // The preferred leaders have stayed, or their replicas have left and lead no more.
+            BalancingTask::Replicate { .. } => {}
+            BalancingTask::Balance { .. }
+            | BalancingTask::Decommission(_)
+            | BalancingTask::Grow => {
+                self.elect_preferred_leaders(now_ms, out);
+            }
         }
         // Somebody may have cancelled a move, or created a topic.
         let has_replicas =
@@ -512,10 +545,10 @@ impl Controller {
     fn complete(
         &mut self,
         now_ms: i64,
-        task: BalancingTask,
+        task: &BalancingTask,
         out: &mut Batches,
     ) -> Result<(), BalancingObstacle> {
-        if let BalancingTask::Balance { min_isr: count @ 1.., .. } = task {
+        if let BalancingTask::Balance { min_isr: count @ 1.., .. } = *task {
             self.set_min_isr(now_ms, count, out)
                 .map_err(|error| BalancingObstacle::Refused(error.message))?;
         }
@@ -523,17 +556,19 @@ impl Controller {
             BalancingTask::Grow | BalancingTask::Balance { .. } => true,
             // Balancing would fill a running broker again. Its removal asks for it anew.
             BalancingTask::Decommission(id) => {
-                self.image().brokers.get(&id).is_some_and(|it| !it.fenced)
+                self.image().brokers.get(id).is_some_and(|it| !it.fenced)
             }
-            BalancingTask::Relieve => false,
+            BalancingTask::Move { .. }
+            | BalancingTask::Replicate { .. }
+            | BalancingTask::Relieve => false,
         };
         if ends_pending {
             self.store(now_ms, balance::PENDING, None, out);
         }
         self.store(now_ms, balance::PLAN, None, out);
         self.sessions.balancer.turn_to(None, now_ms);
-        self.sessions.balancer.completed = Some(task);
-        self.sessions.notices.push(OperatorNotice::PlanCompleted(task));
+        self.sessions.balancer.completed = Some(task.clone());
+        self.sessions.notices.push(OperatorNotice::PlanCompleted(task.clone()));
         Ok(())
     }
 

@@ -96,7 +96,7 @@ pub struct BalancingStatus {
 impl BalancingStatus {
     /// What the operator knows the plan by.
     pub fn name(&self) -> String {
-        self.task.map_or("cancelled".into(), |task| task.to_string())
+        self.task.as_ref().map_or("cancelled".into(), BalancingTask::to_string)
     }
 
     /// The warning about a plan that makes no progress.
@@ -155,11 +155,11 @@ impl ClusterBalancer {
     /// Begins anew if the metadata log has another task than before.
     pub fn turn_to(&mut self, task: Option<BalancingTask>, now_ms: i64) {
         if self.status.task != task {
+            self.completed.take_if(|it| Some(&*it) == task.as_ref());
             self.status = BalancingStatus { task, ..BalancingStatus::default() };
             self.phase = BalancingPhase::Waiting;
             self.progressed_ms = now_ms;
             self.next_search_ms = now_ms;
-            self.completed.take_if(|it| Some(*it) == task);
         }
     }
 

@@ -222,7 +222,7 @@ impl Controller {
         }
     }
 
-    /// A new partition, whose active replicas are in sync. The first of them leads.
+    /// A new partition, whose active replicas are in sync. The first outside maintenance leads.
     pub(super) fn partition_record(
         &self,
         topic_id: Uuid,
@@ -232,10 +232,11 @@ impl Controller {
         let image = self.image();
         let isr: Vec<i32> =
             replicas.iter().copied().filter(|id| image.brokers[id].is_active()).collect();
+        let leader = elections::first_outside_maintenance(image, isr.iter().copied());
         MetadataRecord::Partition(PartitionRecord {
             partition_id,
             topic_id,
-            leader: isr[0],
+            leader: leader.expect("a new partition has an active replica"),
             isr,
             leader_epoch: 0,
             partition_epoch: 0,

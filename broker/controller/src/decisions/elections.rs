@@ -7,7 +7,9 @@
 //!   have all committed records.
 //! - The ELR is empty while the ISR has its minimum size, because the high watermark then moves on
 //!   without the other replicas.
+//! - A broker in maintenance wins a clean election only if no other replica can.
 
+use ringlog_metadata::cluster::maintenance::is_in_maintenance;
 use ringlog_metadata::cluster::outage::leader_to_compare;
 use ringlog_metadata::config_value::trim;
 use ringlog_metadata::features::{DIRECTORIES_FROM, ELR_VERSION};
@@ -40,6 +42,14 @@ pub(super) fn is_usable(image: &MetadataImage, partition: &PartitionImage, repli
         || broker.directories.is_empty()
         || broker.directories.contains(&directory);
     broker.is_active() && is_online
+}
+
+/// The first of the `candidates` that is not in maintenance, or else the first of all.
+pub(super) fn first_outside_maintenance(
+    image: &MetadataImage,
+    mut candidates: impl Iterator<Item = i32> + Clone,
+) -> Option<i32> {
+    candidates.clone().find(|id| !is_in_maintenance(image, *id)).or_else(|| candidates.next())
 }
 
 /// Which replica an election prefers.
@@ -192,12 +202,9 @@ impl<'a> PartitionChange<'a> {
         let PartitionImage { replicas, isr, elr, last_known_elr, leader, .. } = &self.new;
         let complete = if isr.is_empty() { elr } else { isr };
         let preferred = replicas.first().filter(|_| self.election == ElectionType::Preferred);
-        let clean = preferred
-            .into_iter()
-            .chain([leader])
-            .chain(replicas)
-            .find(|id| complete.contains(id) && self.can_lead(**id))
-            .copied();
+        let candidates = preferred.into_iter().chain([leader]).chain(replicas).copied();
+        let candidates = candidates.filter(|id| complete.contains(id) && self.can_lead(*id));
+        let clean = first_outside_maintenance(self.sources.image, candidates);
         if let Some(clean) = clean {
             self.new.leader = clean;
             if self.new.isr.is_empty() {
@@ -297,7 +304,7 @@ impl<'a> PartitionChange<'a> {
 }
 
 /// The changes that take unusable replicas, and the `leaving` broker, out of all ISRs, and that
-/// give every partition a leader if it can have one.
+/// give every partition a leader if it can have one, outside maintenance if possible.
 pub(super) fn settle(
     sources: ConfigSources<'_>,
     leaving: Option<LeavingBroker<'_>>,
@@ -305,9 +312,12 @@ pub(super) fn settle(
     let image = sources.image;
     let mut records = Vec::new();
     let is_leaving = |id: &i32| leaving.is_some_and(|it| it.id == *id);
+    let brokers = image.brokers.keys().copied();
+    let in_maintenance = Vec::from_iter(brokers.filter(|id| is_in_maintenance(image, *id)));
     for topic in image.topics.values() {
         for (index, partition) in &topic.partitions {
             if partition.leader == NO_LEADER
+                || in_maintenance.contains(&partition.leader)
                 || partition
                     .isr
                     .iter()

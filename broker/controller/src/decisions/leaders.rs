@@ -316,9 +316,19 @@ impl Controller {
     /// Returns all partitions to their preferred leaders now, as far as those are in sync.
     pub(super) fn elect_preferred_leaders(&mut self, now_ms: i64, out: &mut Batches) {
         self.sessions.rebalanced_ms = now_ms;
+        self.elect_preferred_in(now_ms, None, out);
+    }
+
+    /// The same for some partitions, or for all with `None`.
+    pub(super) fn elect_preferred_in(
+        &mut self,
+        now_ms: i64,
+        topic_partitions: Option<Vec<TopicPartitions>>,
+        out: &mut Batches,
+    ) {
         let mut batch = PartitionChangeBatch::default();
-        let everything = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
-        self.plan_elections(&everything, &mut batch);
+        let request = ElectLeadersRequest { topic_partitions, ..Default::default() };
+        self.plan_elections(&request, &mut batch);
         let count = batch.records.len();
         if count > 0 {
             self.sessions.notices.push(OperatorNotice::Rebalanced(count));

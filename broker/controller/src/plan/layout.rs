@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use ringlog_metadata::cluster::balance::{
-    BalancingTask, DiskCapacity, FREE_SHARE_MIN, FREE_SHARE_WANTED,
+    AMPLE_BYTES, BalancingTask, DiskCapacity, FREE_SHARE_MIN, FREE_SHARE_WANTED,
 };
 
 use super::measures::{BalancingGoal, Cost, Weight, WeightKind};
@@ -20,9 +20,6 @@ const TOLERANCE: f64 = 0.05;
 const TRADE_RATIO_MIN: f64 = 1.5;
 /// The traffic does not count while all partitions together get fewer bytes per second than this.
 const TRAFFIC_MIN: f64 = 1e6;
-/// A volume that other programs fill still has room while it could take all partitions and this
-/// many bytes, which is twice the margin at which a broker refuses producers.
-const AMPLE_BYTES: f64 = (2u64 << 30) as f64;
 /// A change must gain more than this rounding error, or two brokers could trade for ever.
 const GAIN_MIN: f64 = 1e-13;
 /// Judging a change takes about as long as this many comparisons of two brokers.
@@ -42,6 +39,12 @@ impl ReplicaSwap {
     fn partitions(self) -> impl Iterator<Item = usize> {
         std::iter::once(self.partition).chain(self.partner)
     }
+}
+
+/// No broker can take a replica that the task demands.
+pub struct Unplaced {
+    /// The id of the broker that the operator has chosen for it, if any.
+    pub chosen: Option<i32>,
 }
 
 /// A broker in the plan.
@@ -84,6 +87,8 @@ impl PlannedBroker {
 struct PlannedAssignment {
     current: Vec<usize>,
     target: Vec<usize>,
+    /// Those of `current` that are not in sync.
+    lagging: Vec<usize>,
     /// How many replicas it must have.
     factor: usize,
     bytes: f64,
@@ -151,6 +156,8 @@ pub struct ReplicaLayout {
     racks: usize,
     /// The broker that is being decommissioned.
     leaving: Option<usize>,
+    /// The replicas that the operator has chosen for the one partition that is not fixed.
+    chosen: Option<Vec<usize>>,
     topics: Vec<Vec<PlannedAssignment>>,
     selected: usize,
     /// The inverse of the whole cluster's weight, or 0 for a kind that does not count.
@@ -163,7 +170,7 @@ pub struct ReplicaLayout {
 
 impl ReplicaLayout {
     pub fn new(
-        task: BalancingTask,
+        task: &BalancingTask,
         brokers: &[BrokerModel],
         topics: &[TopicModel],
     ) -> ReplicaLayout {
@@ -194,18 +201,26 @@ impl ReplicaLayout {
                 nodes.len() - 1
             })
         };
+        let chosen = match task {
+            BalancingTask::Move { to, .. } => Some(Vec::from_iter(to.iter().map(&mut position))),
+            _ => None,
+        };
         let mut assign = |topic: &TopicModel, it: &PartitionModel| {
             let current: Vec<usize> = it.replicas.iter().map(&mut position).collect();
+            let is_concerned = task.concerns(&topic.name, it.index, &it.replicas);
+            let factor = match task.chosen_count() {
+                Some((_, count)) if is_concerned => count,
+                _ => task.replicas_min(&topic.name).min(open).max(current.len()),
+            };
             PlannedAssignment {
-                factor: task.replicas_min(&topic.name).min(open).max(current.len()),
+                factor,
+                lagging: it.lagging.iter().map(&mut position).collect(),
                 target: current.clone(),
                 current,
                 // An empty replica has to leave a full disk too, or it could take no writes.
                 bytes: it.bytes.max(1) as f64,
                 traffic: it.bytes_per_second.max(0) as f64,
-                is_fixed: it.is_fixed
-                    || it.replicas.is_empty()
-                    || task.leaving().is_some_and(|id| !it.replicas.contains(&id)),
+                is_fixed: it.is_fixed || it.replicas.is_empty() || !is_concerned,
                 is_tiered: topic.is_tiered,
             }
         };
@@ -217,6 +232,7 @@ impl ReplicaLayout {
         }
         let mut layout = ReplicaLayout {
             leaving: task.leaving().and_then(|id| positions.get(&id).copied()),
+            chosen,
             nodes,
             racks: racks.len() + 1,
             topics,
@@ -255,7 +271,7 @@ impl ReplicaLayout {
             }
             let limit = |free_share: f64| match disks {
                 Some(DiskCapacity { total_bytes, free_bytes }) => {
-                    let kept = (free_share * total_bytes as f64).min(bytes + AMPLE_BYTES);
+                    let kept = (free_share * total_bytes as f64).min(bytes + AMPLE_BYTES as f64);
                     node.carried.bytes + free_bytes as f64 - kept.round()
                 }
                 None => f64::INFINITY,
@@ -294,11 +310,18 @@ impl ReplicaLayout {
         it.count(&mut self.nodes, 1.0);
     }
 
-    /// Replaces a partition's replica on the leaving broker, and adds the replicas that it lacks.
-    /// Returns false if no broker can take one.
-    pub fn place(&mut self, at: usize) -> bool {
+    /// Gives a partition the replicas that the operator has chosen. Or else replaces its replica on
+    /// the leaving broker, and drops or adds replicas until it has their right number.
+    pub fn place(&mut self, at: usize) -> Result<(), Unplaced> {
         if self.partition(at).is_fixed {
-            return true;
+            return Ok(());
+        }
+        if let Some(chosen) = self.chosen.clone() {
+            return self.place_on(at, chosen);
+        }
+        while self.partition(at).target.len() > self.partition(at).factor {
+            let position = self.least_needed(at);
+            self.edit(at, |target| _ = target.remove(position));
         }
         let vacated = self.leaving.and_then(|node| self.partition(at).position(node));
         if let Some(position) = vacated {
@@ -321,12 +344,41 @@ impl ReplicaLayout {
             };
             let takers = self.nodes.iter().enumerate();
             let takers = takers.filter(|(to, node)| !it.target.contains(to) && it.may_go_to(node));
-            let Some(to) = cheapest(takers.map(|(to, node)| (cost(node), to))) else {
-                return false;
-            };
+            let to = cheapest(takers.map(|(to, node)| (cost(node), to)));
+            let to = to.ok_or(Unplaced { chosen: None })?;
             self.edit(at, |target| target.insert(position, to));
         }
-        true
+        Ok(())
+    }
+
+    fn place_on(&mut self, at: usize, chosen: Vec<usize>) -> Result<(), Unplaced> {
+        let partition = self.partition(at);
+        for node in chosen.iter().filter(|node| !partition.current.contains(node)) {
+            let node = &self.nodes[*node];
+            if !partition.may_go_to(node) {
+                return Err(Unplaced { chosen: Some(node.id) });
+            }
+        }
+        self.edit(at, |target| *target = chosen);
+        Ok(())
+    }
+
+    /// The position of the replica that a partition can best do without.
+    fn least_needed(&self, at: usize) -> usize {
+        let partition = self.partition(at);
+        let dispensability = |position: &usize| {
+            let index = partition.target[*position];
+            let node = &self.nodes[index];
+            (
+                partition.lagging.contains(&index),
+                partition.count_in_rack(&self.nodes, node.rack) as usize,
+                // Keeping the preferred leader saves an election, and keeps the leaders even.
+                *position > 0,
+                node.shortage(0.0) as u64,
+                node.replicas as usize,
+            )
+        };
+        (0..partition.target.len()).max_by_key(dispensability).expect("it has too many replicas")
     }
 
     /// The changes of one partition that may serve `goal`, or any goal if that is the load. This is

@@ -21,7 +21,7 @@ use std::fmt;
 
 use ringlog_metadata::cluster::balance::{BalancingTask, DiskCapacity};
 
-use self::layout::{ReplicaLayout, ReplicaSwap};
+use self::layout::{ReplicaLayout, ReplicaSwap, Unplaced};
 use self::measures::BalancingGoal;
 
 /// The bytes are no part of the load while all partitions together have fewer than this.
@@ -63,6 +63,8 @@ pub struct PartitionModel {
     pub index: i32,
     /// The brokers that hold it. The first is the preferred leader.
     pub replicas: Vec<i32>,
+    /// Those of them that are not in sync. They go first if the partition is to have fewer.
+    pub lagging: Vec<i32>,
     /// The size of one replica.
     pub bytes: i64,
     /// What producers write to it.
@@ -111,10 +113,20 @@ pub struct NoBroker {
     pub topic: String,
     /// The partition's index.
     pub index: i32,
+    /// The broker that the operator has chosen for the replica, if any.
+    pub chosen: Option<i32>,
 }
 
 impl fmt::Display for NoBroker {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(id) = self.chosen {
+            return write!(
+                out,
+                "{}-{} cannot go to broker {id}, because that broker is stopped or cordoned, or \
+                 would have a disk over 90 % full. Choose another broker",
+                self.topic, self.index
+            );
+        }
         write!(
             out,
             "{}-{} needs a further replica, but the running brokers are too few, too full or \
@@ -135,10 +147,11 @@ enum PlanningStage {
     Finish,
 }
 
-fn stages_of(task: BalancingTask) -> &'static [PlanningStage] {
+fn stages_of(task: &BalancingTask) -> &'static [PlanningStage] {
     use PlanningStage::{Finish, Improve, Place};
     match task {
         BalancingTask::Relieve => &[Improve(BalancingGoal::FreeSpace)],
+        BalancingTask::Move { .. } | BalancingTask::Replicate { .. } => &[Place],
         BalancingTask::Decommission(_) => &[Place, Improve(BalancingGoal::Leaders)],
         BalancingTask::Grow | BalancingTask::Balance { .. } => &[
             Place,
@@ -171,7 +184,7 @@ pub struct ReassignmentPlanner {
 impl ReassignmentPlanner {
     /// Begins the search.
     pub fn new(
-        task: BalancingTask,
+        task: &BalancingTask,
         brokers: &[BrokerModel],
         mut topics: Vec<TopicModel>,
     ) -> ReassignmentPlanner {
@@ -229,11 +242,10 @@ impl ReassignmentPlanner {
         }
         self.layout.work += layout::JUDGING_WORK;
         match stage {
-            PlanningStage::Place if self.layout.place(at) => {}
-            PlanningStage::Place => {
+            PlanningStage::Place => self.layout.place(at).map_err(|Unplaced { chosen }| {
                 let TopicModel { name, partitions, .. } = &self.topics[self.topic];
-                return Err(NoBroker { topic: name.clone(), index: partitions[at].index });
-            }
+                NoBroker { topic: name.clone(), index: partitions[at].index, chosen }
+            })?,
             PlanningStage::Improve(goal) => self.has_topic_changed |= self.improve(at, goal),
             PlanningStage::Finish => {
                 self.has_topic_changed |= self.improve(at, BalancingGoal::Load) || self.trade(at);

@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     fn plan(&self, task: BalancingTask) -> Result<ReassignmentRound, NoBroker> {
-        ReassignmentPlanner::new(task, &self.brokers, self.topics.clone()).complete()
+        ReassignmentPlanner::new(&task, &self.brokers, self.topics.clone()).complete()
     }
 
     /// Makes the moves in the worst order for the disks: all copies end before any replica leaves.
@@ -122,7 +122,7 @@ impl Cluster {
         let mut rounds = Vec::<ReassignmentRound>::new();
         while rounds.last().is_none_or(|it| !it.is_last) {
             assert!(rounds.len() < 10, "the rounds do not end");
-            let round = self.plan(task).unwrap();
+            let round = self.plan(task.clone()).unwrap();
             self.apply(&round.moves);
             rounds.push(round);
         }
@@ -352,7 +352,7 @@ fn a_plan_for_100_brokers_and_100_000_partitions_takes_bounded_work() {
                 it.bytes_per_second = random.i64(0..300).pow(2);
             }
         }
-        let mut plan = ReassignmentPlanner::new(BALANCE, &cluster.brokers, cluster.topics.clone());
+        let mut plan = ReassignmentPlanner::new(&BALANCE, &cluster.brokers, cluster.topics.clone());
         assert_eq!(plan.advance(400_000_000), Ok(true), "{topics} topics");
         let copies = copies(&[plan.round()]);
         assert!((27_000..32_000).contains(&copies), "{topics} topics: {copies} copies");

@@ -37,6 +37,9 @@ pub const OWN_MIN_ISR: [&str; 2] =
 pub const FREE_SHARE_MIN: f64 = 0.1;
 /// A disk *lacks room* if less than this part of it is free.
 pub const FREE_SHARE_WANTED: f64 = 0.2;
+/// A volume that other programs fill still has room while it could take all partitions and this
+/// many bytes, which is twice the margin at which a broker refuses producers.
+pub const AMPLE_BYTES: i64 = 2 << 30;
 /// The replicas that the internal topics should have, as in Kafka's defaults.
 const INTERNAL_REPLICAS: usize = 3;
 /// The most partitions that a broker reports, so that its heartbeat stays within the limits of a
@@ -44,7 +47,7 @@ const INTERNAL_REPLICAS: usize = 3;
 const PARTITIONS_MAX: usize = 100_000;
 
 /// What a plan is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BalancingTask {
     /// `ringlog cluster balance`.
     Balance {
@@ -55,6 +58,22 @@ pub enum BalancingTask {
     },
     /// `ringlog cluster decommission` of this broker.
     Decommission(i32),
+    /// `ringlog cluster move` of one partition.
+    Move {
+        /// The topic's name.
+        topic: String,
+        /// The partition's index.
+        index: i32,
+        /// The brokers that are to have it. The first is the preferred leader.
+        to: Vec<i32>,
+    },
+    /// `ringlog cluster replication-factor`.
+    Replicate {
+        /// The topic's name.
+        topic: String,
+        /// Each of its partitions gets exactly this many replicas.
+        replicas: u16,
+    },
     /// Balances the cluster because a broker has joined.
     Grow,
     /// Makes room on the disks that lack it, because one is nearly full.
@@ -63,26 +82,79 @@ pub enum BalancingTask {
 
 impl BalancingTask {
     /// Whether the controller begins this task by itself.
-    pub fn is_automatic(self) -> bool {
+    pub fn is_automatic(&self) -> bool {
         matches!(self, BalancingTask::Grow | BalancingTask::Relieve)
     }
 
     /// The broker that has to give up all its replicas.
-    pub fn leaving(self) -> Option<i32> {
-        if let BalancingTask::Decommission(id) = self { Some(id) } else { None }
+    pub fn leaving(&self) -> Option<i32> {
+        if let BalancingTask::Decommission(id) = self { Some(*id) } else { None }
+    }
+
+    /// The topic for which the operator has chosen the replicas or their number, and that number.
+    pub fn chosen_count(&self) -> Option<(&str, usize)> {
+        match self {
+            BalancingTask::Move { topic, to, .. } => Some((topic, to.len())),
+            BalancingTask::Replicate { topic, replicas } => Some((topic, usize::from(*replicas))),
+            BalancingTask::Balance { .. }
+            | BalancingTask::Decommission(_)
+            | BalancingTask::Grow
+            | BalancingTask::Relieve => None,
+        }
+    }
+
+    /// Whether the task may change a partition that has these replicas.
+    pub fn concerns(&self, topic: &str, index: i32, replicas: &[i32]) -> bool {
+        match self {
+            BalancingTask::Decommission(id) => replicas.contains(id),
+            BalancingTask::Move { topic: name, index: chosen, .. } => {
+                name == topic && *chosen == index
+            }
+            BalancingTask::Replicate { topic: name, .. } => name == topic,
+            BalancingTask::Balance { .. } | BalancingTask::Grow | BalancingTask::Relieve => true,
+        }
     }
 
     /// How many replicas the partitions of a topic must get, as far as there are brokers.
-    pub fn replicas_min(self, topic: &str) -> usize {
-        let BalancingTask::Balance { replicas, .. } = self else { return 0 };
+    pub fn replicas_min(&self, topic: &str) -> usize {
+        let BalancingTask::Balance { replicas, .. } = *self else { return 0 };
         CoordinatorKind::of_topic(topic).map_or(0, |_| INTERNAL_REPLICAS).max(replicas.into())
     }
 
-    /// Whether the task cannot be done without copying a partition that has these replicas.
-    pub fn demands_copy(self, topic: &str, replicas: &[i32]) -> bool {
-        self.leaving().is_some_and(|id| replicas.contains(&id))
-            || replicas.len() < self.replicas_min(topic)
+    /// Whether the task cannot be done without a change to a partition that has these replicas.
+    pub fn demands_change(&self, topic: &str, index: i32, replicas: &[i32]) -> bool {
+        self.concerns(topic, index, replicas)
+            && match self {
+                BalancingTask::Decommission(_) => true,
+                BalancingTask::Move { to, .. } => to != replicas,
+                BalancingTask::Replicate { replicas: count, .. } => {
+                    usize::from(*count) != replicas.len()
+                }
+                BalancingTask::Balance { .. } | BalancingTask::Grow | BalancingTask::Relieve => {
+                    replicas.len() < self.replicas_min(topic)
+                }
+            }
     }
+}
+
+/// Checks that a partition may go from `present` to `wanted` replicas. Brokers would not refuse its
+/// writes afterwards. They would acknowledge them with fewer copies than `min_isr` promises.
+///
+/// # Errors
+/// Why it may not, and what to do.
+pub fn check_min_isr(
+    topic: &str,
+    min_isr: usize,
+    present: usize,
+    wanted: usize,
+) -> Result<(), String> {
+    if wanted < present && wanted < min_isr {
+        return Err(format!(
+            "The topic {topic} has min.insync.replicas={min_isr}, so its partitions need at least \
+             that many replicas. Lower that setting first."
+        ));
+    }
+    Ok(())
 }
 
 impl fmt::Display for BalancingTask {
@@ -93,6 +165,13 @@ impl fmt::Display for BalancingTask {
                 write!(out, "balance replicas {replicas} min-isr {min_isr}")
             }
             BalancingTask::Decommission(id) => write!(out, "decommission {id}"),
+            BalancingTask::Move { topic, index, to } => {
+                let to = Vec::from_iter(to.iter().map(i32::to_string)).join(",");
+                write!(out, "move {topic} {index} to {to}")
+            }
+            BalancingTask::Replicate { topic, replicas } => {
+                write!(out, "replication-factor {topic} {replicas}")
+            }
             BalancingTask::Grow => write!(out, "grow"),
             BalancingTask::Relieve => write!(out, "relieve"),
         }
@@ -100,7 +179,7 @@ impl fmt::Display for BalancingTask {
 }
 
 /// A task and its speed. Its text, such as `decommission 3 at 50000000`, is the value of [`PLAN`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BalancingJob {
     /// What has to be done.
     pub task: BalancingTask,
@@ -111,7 +190,7 @@ pub struct BalancingJob {
 impl BalancingJob {
     /// Reads a value of [`PLAN`].
     pub fn parse(text: &str) -> Option<BalancingJob> {
-        let (task, rate) = trim(text).split_once(" at ")?;
+        let (task, rate) = trim(text).rsplit_once(" at ")?;
         let task = match Vec::from_iter(task.split(' '))[..] {
             ["balance"] => BalancingTask::Balance { replicas: 0, min_isr: 0 },
             ["balance", "replicas", replicas, "min-isr", min_isr] => BalancingTask::Balance {
@@ -119,6 +198,15 @@ impl BalancingJob {
                 min_isr: min_isr.parse().ok()?,
             },
             ["decommission", id] => BalancingTask::Decommission(id.parse().ok()?),
+            ["move", topic, index, "to", to] => BalancingTask::Move {
+                topic: topic.into(),
+                index: index.parse().ok()?,
+                to: to.split(',').map(|id| id.parse().ok()).collect::<Option<_>>()?,
+            },
+            ["replication-factor", topic, replicas] => BalancingTask::Replicate {
+                topic: topic.into(),
+                replicas: replicas.parse().ok().filter(|count| *count > 0)?,
+            },
             ["relieve"] => BalancingTask::Relieve,
             _ => return None,
         };
@@ -227,6 +315,20 @@ impl LoadReportCollector {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_job_is_read_as_it_was_written_whatever_its_topic_is_called() {
+        for topic in ["orders", "at", "to"].map(String::from) {
+            let moved = BalancingTask::Move { topic: topic.clone(), index: 7, to: vec![3, 1] };
+            for task in [moved, BalancingTask::Replicate { topic, replicas: 2 }] {
+                let job = BalancingJob { task, rate: 5 };
+                assert_eq!(BalancingJob::parse(&job.to_string()), Some(job));
+            }
+        }
+        for text in ["move t 0 to  at 5", "move t 0 to 1,x at 5", "replication-factor t 0 at 5"] {
+            assert_eq!(BalancingJob::parse(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn an_empty_disk_does_not_hide_a_full_one() {

@@ -8,6 +8,7 @@ pub mod changes;
 pub mod directories;
 pub mod fair_queue;
 pub mod holds;
+pub mod maintenance;
 pub mod membership;
 pub mod observer;
 pub mod outage;

@@ -54,6 +54,11 @@ impl QuotaLimit {
         }
     }
 
+    /// The clients for which the quota is set.
+    pub fn entity(&self) -> &QuotaEntity {
+        &self.group.entity
+    }
+
     /// The quota's value, in its own unit.
     pub fn value(&self) -> f64 {
         f64::from_bits(self.group.value_bits)

@@ -24,7 +24,7 @@ use ringlog_wire::frame::{SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 
 use crate::clients::output::OUTPUT_SMALL;
-use crate::clients::{ClientConnections, output, pacing, waiting};
+use crate::clients::{ClientConnections, activity, output, pacing, waiting};
 use crate::components::Components;
 use crate::context::Context;
 use crate::context::outbox::{ConnectionAction, OUTPUT_PER_CONNECTION_MAX};
@@ -193,6 +193,8 @@ impl ClientConnections {
         if api.key == ringlog_wire::api::api_versions::API.key {
             session.software = super::census::software_in(header.version, body);
         }
+        let client_id = header.client_id.unwrap_or_default();
+        activity::note_client_id(&cx.shared.config, &mut self.ended_traffic, session, client_id);
         let principal = session.principal.clone();
         let request = Request {
             conn,
@@ -470,6 +472,9 @@ impl ClientConnections {
         let errors = response
             .as_mut()
             .map_or_else(Vec::new, |response| std::mem::take(&mut response.errors));
+        if !errors.is_empty() || response.as_ref().is_some_and(|sent| sent.has_failed_partition) {
+            session.activity.errors += 1;
+        }
         let encoded = response.as_ref().map_or(0, |response| response.bytes.len());
         let unsent = output::unsent(cx, conn, session);
         session.encoded.add(encoded, unsent);
@@ -525,6 +530,7 @@ impl ClientConnections {
             return;
         }
         session.closing = true;
+        session.activity.errors += 1;
         cx.counters.refused(reason);
         if cx.log_limiter.allow() {
             tracing::warn!(peer = %session.peer, why, "connection refused");

@@ -3,6 +3,7 @@
 //! [`ringlog_net::fair`] apply backpressure. [`pacing`] and [`output`] bound the time of costly
 //! requests and the memory of unread responses. [`throttles`] enforces quotas.
 
+mod activity;
 mod census;
 mod direct_receive;
 mod frames;
@@ -11,6 +12,7 @@ mod logins;
 mod observer;
 mod output;
 mod pacing;
+mod quota_usage;
 mod throttles;
 mod waiting;
 
@@ -23,6 +25,7 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::DisconnectReason;
+use ringlog_metrics::activity::EndedTraffic;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::snapshot::ConnectionMetrics;
@@ -61,6 +64,8 @@ pub struct ClientConnections {
     output: UnreadResponses,
     /// The work of the connections that have ended since [`ClientConnections::take_work`].
     closed_work: u64,
+    /// What connections have carried before they closed or changed their client id.
+    ended_traffic: EndedTraffic,
     /// Measures what the clients get.
     pub observer: RequestObserver,
     /// The quotas of the connections.
@@ -232,6 +237,8 @@ impl ClientConnections {
             }
             cx.counters.connections_closed.all += 1;
             self.closed_work += take_work(&cx.shared.config, &mut session);
+            session.activity.throttled_ms = self.throttles.take_paused_ms(conn, cx.reactor.now());
+            activity::end_identity(&mut self.ended_traffic, &mut session);
             self.census.of(session.listener).closed += 1;
             self.input.left(conn, &mut session);
             cx.readers.closed(conn);

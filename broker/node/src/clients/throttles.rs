@@ -20,12 +20,14 @@ use ringlog_metadata::quota::{
     ClientQuotas, QuotaEntity, QuotaLimit, QuotaMeter, QuotaType, ThrottleTime,
 };
 use ringlog_metrics::DisconnectReason;
+use ringlog_metrics::quotas::QuotaUsage;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::{Reader, link, throttle};
 use rustc_hash::FxHashMap;
 
+use super::quota_usage::{ConnectionPauses, ConnectionUse};
 use crate::context::Context;
 
 /// The longest time for which a new connection waits for [`CREATION_RATE`], in milliseconds. Java
@@ -53,13 +55,19 @@ struct MeteredConnection {
     pending: Vec<MeteredRequest>,
     /// Whether the log has said that this connection is throttled.
     is_logged: bool,
+    used: ConnectionUse,
 }
 
 impl MeteredConnection {
+    fn report(&mut self, usage: &mut QuotaUsage) {
+        self.used.report(usage, &self.quotas, &self.user, &self.client_id);
+    }
+
     /// Makes the meter fit `quotas` and the client. Returns whether its quotas have changed.
     fn update(
         &mut self,
         cx: &Context<'_>,
+        usage: &mut QuotaUsage,
         quotas: &Arc<ClientQuotas>,
         user: &str,
         client_id: &str,
@@ -67,6 +75,7 @@ impl MeteredConnection {
         if Arc::ptr_eq(&self.quotas, quotas) && self.user == user && self.client_id == client_id {
             return false;
         }
+        self.report(usage);
         self.quotas = Arc::clone(quotas);
         self.user = user.into();
         self.client_id = client_id.into();
@@ -99,6 +108,10 @@ pub struct QuotaThrottles {
     /// When each throttled connection may go on. `by_time` has the same entries.
     until: FxHashMap<ConnId, Instant>,
     by_time: BTreeSet<(Instant, ConnId)>,
+    /// The open connections that have ever been throttled.
+    pauses: FxHashMap<ConnId, ConnectionPauses>,
+    /// The use of the quotas, as far as the connections have reported it.
+    usage: QuotaUsage,
 }
 
 impl QuotaThrottles {
@@ -114,11 +127,12 @@ impl QuotaThrottles {
             let Some(metered) = self.connections.get_mut(&conn) else { continue };
             let user = metered.user.clone();
             let client_id = metered.client_id.clone();
-            if metered.update(cx, quotas, &user, &client_id) {
+            if metered.update(cx, &mut self.usage, quotas, &user, &client_id) {
                 for pending in &mut metered.pending {
                     pending.throttle = None;
                 }
                 self.set_deadline(conn, cx.reactor.now());
+                self.pauses.entry(conn).and_modify(|pauses| pauses.release(cx.reactor.now()));
             }
         }
         if self.quotas.is_none() {
@@ -175,8 +189,9 @@ impl QuotaThrottles {
             meter: QuotaMeter::new(quotas, user, client_id, |limit| cx.shared.buckets().get(limit)),
             pending: Vec::new(),
             is_logged: false,
+            used: ConnectionUse::default(),
         });
-        metered.update(cx, quotas, user, client_id);
+        metered.update(cx, &mut self.usage, quotas, user, client_id);
         let meter = &mut metered.meter;
         let now_ms = cx.reactor.steady_ms();
         let is_limited = !meter.is_unlimited() || is_forwarded(request.api);
@@ -184,7 +199,10 @@ impl QuotaThrottles {
             return None;
         }
         let (throttle, grant) = match *request.api {
-            api::produce::API => (meter.produced(now_ms, bytes), FetchQuotaGrant::ALL),
+            api::produce::API => {
+                metered.used.add(QuotaType::Produce, bytes as u64);
+                (meter.produced(now_ms, bytes), FetchQuotaGrant::ALL)
+            }
             api::fetch::API | api::share_fetch::API => {
                 let admitted = meter.admit_fetch(now_ms);
                 (
@@ -211,6 +229,7 @@ impl QuotaThrottles {
         let took = measured.begun.map(|begun| cx.reactor.read_clock().duration_since(begun));
         let mut throttle = measured.throttle;
         if let Some(took) = took {
+            metered.used.add(QuotaType::Request, took.as_nanos() as u64);
             let for_time = metered.meter.worked(cx.reactor.steady_ms(), took.as_nanos() as u64);
             // A fetch was judged before it read, so its time counts only for later requests.
             if !is_fetch(api) {
@@ -243,6 +262,7 @@ impl QuotaThrottles {
         let MeteredRequest { api, version, mut throttle, .. } = metered.pending.swap_remove(at);
         if let Some(response) = response {
             if is_fetch(api) && throttle.is_none() {
+                metered.used.add(QuotaType::Fetch, response.size() as u64);
                 return metered.meter.fetched(cx.reactor.steady_ms(), response.size());
             }
             if let Some(field) = throttle::field(api, version, &mut response.bytes) {
@@ -254,6 +274,7 @@ impl QuotaThrottles {
         }
         let Some(throttle) = throttle else { return };
         cx.counters.throttled(throttle);
+        metered.used.add_throttle(throttle);
         let is_first = !metered.is_logged;
         metered.is_logged = true;
         if is_first && cx.log_limiter.allow() {
@@ -269,9 +290,13 @@ impl QuotaThrottles {
 
     /// Throttles `conn` from now on, unless it is already throttled for longer.
     fn hold(&mut self, cx: &Context<'_>, conn: ConnId, throttle: ThrottleTime) {
-        let until = cx.reactor.now() + Duration::from_millis(throttle.ms.unsigned_abs().into());
+        let now = cx.reactor.now();
+        let until = now + Duration::from_millis(throttle.ms.unsigned_abs().into());
         if self.until.get(&conn).is_none_or(|before| *before < until) {
             self.set_deadline(conn, until);
+            let pauses = self.pauses.entry(conn);
+            let pauses = pauses.or_insert_with(|| ConnectionPauses::new(now, throttle.quota));
+            pauses.pause(now, until, throttle.quota);
         }
     }
 
@@ -293,6 +318,24 @@ impl QuotaThrottles {
         self.until.len()
     }
 
+    /// For how many milliseconds quotas have paused `conn` since the last call.
+    pub fn take_paused_ms(&mut self, conn: ConnId, now: Instant) -> u64 {
+        self.pauses.get_mut(&conn).map_or(0, |pauses| pauses.take_ms(now))
+    }
+
+    /// The quota that has paused `conn` lately.
+    pub fn recent_quota(&self, conn: ConnId, now: Instant) -> Option<QuotaType> {
+        self.pauses.get(&conn)?.recent_quota(now)
+    }
+
+    /// The use of the quotas since the last call, which was `length_ms` ago.
+    pub fn take_usage(&mut self, length_ms: i64) -> QuotaUsage {
+        for metered in self.connections.values_mut() {
+            metered.report(&mut self.usage);
+        }
+        QuotaUsage { length_ms, ..std::mem::take(&mut self.usage) }
+    }
+
     /// When the next throttle ends.
     pub fn deadline(&self) -> Option<Instant> {
         self.by_time.first().map(|(until, _)| *until)
@@ -310,7 +353,10 @@ impl QuotaThrottles {
 
     /// Forgets a connection that has ended. Its use stays in the buckets.
     pub fn closed(&mut self, conn: ConnId) {
-        self.connections.remove(&conn);
+        if let Some(mut metered) = self.connections.remove(&conn) {
+            metered.report(&mut self.usage);
+        }
+        self.pauses.remove(&conn);
         if let Some(until) = self.until.remove(&conn) {
             self.by_time.remove(&(until, conn));
         }

@@ -378,6 +378,23 @@ impl<'a> Context<'a> {
         self.readers.bytes_max(conn, pinnable, bytes_min)
     }
 
+    /// Adds a request to the traffic of a partition. It has read `bytes`, or it `has_failed`.
+    pub fn count_partition_request(
+        &mut self,
+        partition: TopicPartition,
+        bytes: u64,
+        has_failed: bool,
+    ) {
+        // Clients can name any partition, and only those that exist may get an entry.
+        if has_failed && self.metadata.location(partition).is_none() {
+            return;
+        }
+        let traffic = self.counters.partition_traffic.entry(partition).or_default();
+        traffic.requests += 1;
+        traffic.bytes_out += bytes;
+        traffic.errors += u64::from(has_failed);
+    }
+
     /// The counters to update for a topic: those of the leader's log if it is open here, otherwise
     /// those kept per topic or for deleted topics.
     pub fn topic_counts(&mut self, location: PartitionLocation, topic: Uuid) -> &mut TopicCounters {

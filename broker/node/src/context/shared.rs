@@ -35,6 +35,8 @@ use crate::memory::loans::MemoryLoans;
 pub struct ProcessState {
     /// The configuration.
     pub config: Config,
+    /// When the first shard has started, in milliseconds of the steady clock.
+    pub started_ms: OnceLock<i64>,
     /// What the shards share with the membership thread.
     pub cluster: Arc<ClusterHandle>,
     /// What `/health` and `/metrics` show beside the shards' own figures.

@@ -1,5 +1,6 @@
 //! The logs of a shard, from opening to closing. `crate::disk` runs their reads and writes.
 
+pub mod activity;
 mod checkpoint_choice;
 pub mod checkpoints;
 pub mod cleaner;

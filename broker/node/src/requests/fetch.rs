@@ -915,7 +915,8 @@ impl PendingFetches {
         // The session may have been evicted while the fetch waited.
         let gone = session == 0 && matches!(pending.session_mode, FetchSessionMode::Session(_));
         let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
-        let response = fetch::build_response(
+        let has_failed_partition = results.iter().any(|result| !result.error.is_none());
+        let mut response = fetch::build_response(
             to,
             error,
             session,
@@ -924,6 +925,7 @@ impl PendingFetches {
             results,
             cx.metadata,
         );
+        response.has_failed_partition = has_failed_partition;
         cx.respond(to, response);
     }
 

@@ -21,6 +21,7 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
+use ringlog_partition::datadir::assignments::LogExtent;
 use ringlog_partition::gather::{ByShard, FanOutRequests};
 use ringlog_partition::replica::{Partition, PartitionProgress, READ_ONLY, ReplicaRole};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
@@ -29,6 +30,7 @@ use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::producer::ProducerEntry;
 use ringlog_storage::transaction::TxnMarker;
 use ringlog_store::{CoordinatorIncarnation, LogMemory};
+use ringlog_wire::api::describe_log_dirs::ReplicaGrowth;
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
@@ -36,6 +38,7 @@ use rustc_hash::FxHashMap;
 use crate::context::outbox::Responder;
 use crate::context::{Context, LogStore};
 use crate::coordinators::Coordinators;
+use crate::logs::activity::growth_of;
 use crate::message::event::{RemoteMarker, ShardEvent};
 use crate::message::{AfterCheckpoint, BusMessage, RequestEntry, RoutedPartitionResponse};
 use crate::requests::PARTS_WAIT_MAX;
@@ -303,18 +306,15 @@ impl PartitionCalls {
                     PartitionLocation::Opening,
                     PartitionRequest::MeasureSize(_),
                 )) if cx.metadata.role(topic_partition) != ReplicaRole::NoReplica => {
-                    let size = cx
-                        .shared
-                        .dirs
-                        .assignments()
-                        .get(topic_partition)
-                        .map(|it| PartitionResponse::MeasureSize(it.closed));
+                    let size =
+                        cx.shared.dirs.assignments().get(topic_partition).map(|it| {
+                            PartitionResponse::MeasureSize((it.closed, Default::default()))
+                        });
                     Some(size.ok_or(ErrorCode::NotLeaderOrFollower))
                 }
-                Ok((_, location, PartitionRequest::MeasureSize(_))) => Some(
-                    replica(cx.logs, location)
-                        .map(|(_, it)| PartitionResponse::MeasureSize(it.extent())),
-                ),
+                Ok((_, location, PartitionRequest::MeasureSize(_))) => {
+                    Some(measure_size(cx, location).map(PartitionResponse::MeasureSize))
+                }
                 Ok((_, location, PartitionRequest::FindEpochEnd(wanted))) => Some(
                     find_epoch_end(cx.logs, location, wanted).map(PartitionResponse::FindEpochEnd),
                 ),
@@ -559,6 +559,15 @@ impl PartitionCalls {
         }
         Ok(found)
     }
+}
+
+fn measure_size(
+    cx: &mut Context<'_>,
+    location: PartitionLocation,
+) -> Result<(LogExtent, ReplicaGrowth), ErrorCode> {
+    let (log_key, partition) = replica(cx.logs, location)?;
+    let extent = partition.extent();
+    Ok((extent, growth_of(cx, cx.logs.get(log_key).expect("it was just found"))))
 }
 
 /// The key and the state of a leader or follower on this shard.

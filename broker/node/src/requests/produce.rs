@@ -224,6 +224,7 @@ const TOPIC_ID_VERSION: i16 = 13;
 fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
     let location = cx.metadata.location(to).unwrap_or(PartitionLocation::Failed);
     cx.topic_counts(location, to.topic).refused();
+    cx.count_partition_request(to, 0, true);
 }
 
 /// The produce requests in flight on one shard.

@@ -1,5 +1,6 @@
 //! Connects a shard's components to its loop, from the start to the shutdown.
 
+mod activity;
 mod diagnosis;
 mod notices;
 mod periodic;
@@ -24,6 +25,7 @@ use ringlog_shard::fs::File;
 use ringlog_shard::{CloseReason, ConnId, Service, ShardConfig, ShardId, ShardsHandle, StartError};
 use ringlog_storage::journal;
 
+use self::activity::ActivityMeter;
 use self::periodic::{POLL_INTERVAL, ShardState, WorkTrigger};
 use self::shutdown::Shutdown;
 use crate::clients::ClientConnections;
@@ -93,6 +95,7 @@ impl NodeShard {
             components: Components { coordinators, lifecycle, ..Components::default() },
             pool_size: PoolSize::new(&shared.config, &account),
             diagnosis: HealthDiagnosis::default(),
+            activity: ActivityMeter::default(),
             shutdown: Shutdown::default(),
             wait_log: waits::WaitLog::default(),
             notices: Default::default(),
@@ -119,7 +122,9 @@ impl Service for NodeShard {
 
     fn start(&mut self, reactor: &mut ShardReactor) {
         let ShardStartup { logs, journals, ends } = std::mem::take(&mut self.startup);
+        let mut activity = ActivityMeter::default();
         self.run(reactor, |cx, clients, components| {
+            activity = ActivityMeter::start(cx);
             clients.throttles.follow_metadata(cx);
             pool_size::claim_granted_memory(cx);
             cx.store().start(logs.len(), journals);
@@ -137,6 +142,7 @@ impl Service for NodeShard {
             components.deliver_events(cx);
             components.coordinators.continue_loads(cx);
         });
+        self.state.activity = activity;
     }
 
     fn accepted(

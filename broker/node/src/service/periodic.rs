@@ -15,6 +15,7 @@ use crate::components::Components;
 use crate::context::{Context, LogStore};
 use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::replication::upkeep;
+use crate::service::activity::ActivityMeter;
 use crate::service::diagnosis::HealthDiagnosis;
 use crate::service::notices;
 use crate::service::pool_size::{MemoryLevels, PoolSize};
@@ -44,6 +45,8 @@ const WORK: &[PeriodicWork] = &[
         .due(|_, shard| shard.components.lifecycle.moves_deadline()),
     on_timer(|cx, shard| shard.clients.end_throttles(cx, &mut shard.components))
         .due(|_, shard| shard.clients.throttles.deadline()),
+    on_timer(|cx, shard| shard.activity.timer(cx, &mut shard.clients))
+        .due(|cx, shard| at_steady_ms(cx, shard.activity.due_ms())),
     on_timer(measure_work).due(|cx, shard| at_steady_ms(cx, shard.components.balancer.due_ms())),
     // Housekeeping, once a second.
     each_tick(|cx, shard| shard.clients.observe(cx, &shard.components)),
@@ -217,6 +220,7 @@ pub struct ShardState {
     pub components: Components,
     pub pool_size: PoolSize,
     pub diagnosis: HealthDiagnosis,
+    pub activity: ActivityMeter,
     pub shutdown: Shutdown,
     pub wait_log: WaitLog,
     /// The news of the cluster. Some of it waits here while a partition is changing its shard.

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use ringlog_budgets::account::MemoryCategory;
 use ringlog_ids::ShardId;
 use ringlog_metadata::cluster::availability::UnavailablePartitions;
+use ringlog_metadata::cluster::maintenance::is_in_maintenance;
 use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_metrics::groups::GroupQuery;
 use ringlog_metrics::snapshot::{
@@ -83,6 +84,7 @@ pub fn snapshot(
         stopping: cx.metadata.stopping,
         is_fenced: own.is_none_or(|broker| broker.fenced),
         is_leaving: own.is_some_and(|broker| broker.in_controlled_shutdown),
+        is_in_maintenance: is_in_maintenance(&cx.metadata.image, cx.shared.config.node_id),
         logs_opening,
         logs_failed,
         logs_lost,

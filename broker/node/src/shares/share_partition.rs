@@ -462,6 +462,9 @@ impl LocalSharePartition {
         cx.topic_counts(PartitionLocation::Leader(self.log_key), self.name.topic).bytes_out +=
             bytes;
         cx.counters.traffic.bytes_out += bytes;
+        if let Some(partition) = cx.logs.get(self.log_key).map(|log| log.topic_partition()) {
+            cx.count_partition_request(partition, bytes, false);
+        }
         if fetched.tiered == RecordTier::Bucket {
             cx.counters.tier_reads.served_bytes += bytes;
         }

@@ -60,7 +60,7 @@ fn a_replica_is_described_at_every_step_of_its_move() {
         assert_eq!(story.ask_to_move(1, "orders", 1).await, ErrorCode::None);
         let mut client = story.connect(1);
         while !story.is_only_on(1, "orders", 1) {
-            let request = DescribeLogDirsRequest { topics: None };
+            let request = DescribeLogDirsRequest { topics: None, include_growth: false };
             let response: DescribeLogDirsResponse =
                 client.call(&describe_log_dirs::API, 5, &request).await.unwrap();
             let topics = response.results.iter().flat_map(|dir| &dir.topics);

@@ -23,7 +23,9 @@ use ringlog_wire::api::alter_partition_reassignments::{
     self as alter, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartition, ReassignableTopic,
 };
-use ringlog_wire::api::elect_leaders::{self, ElectLeadersRequest, ElectLeadersResponse};
+use ringlog_wire::api::elect_leaders::{
+    self, ElectLeadersRequest, ElectLeadersResponse, TopicPartitions,
+};
 use ringlog_wire::api::incremental_alter_configs::{
     self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
@@ -80,12 +82,19 @@ pub fn carry_out(
         if round.is_last {
             break;
         }
-        round = usage::plan(bootstrap, &now, job.task)?;
+        round = usage::plan(bootstrap, &now, &job.task)?;
     }
     interrupted.store(true, Ordering::Relaxed);
-    let everything = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
+    let topic_partitions = match &job.task {
+        BalancingTask::Move { topic, index, .. } => {
+            Some(vec![TopicPartitions { topic: topic.clone(), partitions: vec![*index] }])
+        }
+        BalancingTask::Replicate { .. } => return Ok(()),
+        _ => None,
+    };
+    let request = ElectLeadersRequest { topic_partitions, ..Default::default() };
     let elected: ElectLeadersResponse =
-        BrokerClient::connect(bootstrap)?.call(&elect_leaders::API, &everything)?;
+        BrokerClient::connect(bootstrap)?.call(&elect_leaders::API, &request)?;
     check(elected.error_code, &None)?;
     if let BalancingTask::Balance { min_isr: count @ 1.., .. } = job.task {
         set_min_isr(bootstrap, view, count)?;
@@ -195,7 +204,7 @@ fn change(name: String, value: Option<String>) -> AlterableConfig {
 }
 
 /// Changes settings through `broker`. A topic that is gone is no error.
-fn configure(broker: &BootstrapServers, resources: Vec<AlterConfigsResource>) -> Result<()> {
+pub fn configure(broker: &BootstrapServers, resources: Vec<AlterConfigsResource>) -> Result<()> {
     let mut client = BrokerClient::connect(broker)?;
     resources.chunks(CHANGES_MAX).try_for_each(|some| {
         let request =

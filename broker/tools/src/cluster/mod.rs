@@ -2,8 +2,11 @@
 //! also works with Apache Kafka.
 
 mod direct;
+mod disks;
 mod forced;
+mod maintenance;
 mod moves;
+mod placement;
 mod shards;
 mod status;
 mod usage;
@@ -30,8 +33,8 @@ pub struct ClusterArgs {
 /// The subcommands of `ringlog cluster`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum ClusterCommand {
-    /// Show the controllers, the brokers and everything that is wrong. The exit code is 0 only if
-    /// the cluster is healthy
+    /// Show the controllers, the brokers, their disks, what the cluster can lose, and everything
+    /// that is wrong. The exit code is 0 only if the cluster is healthy
     Status(status::StatusArgs),
     /// Spread the replicas over the racks, make room on full disks, and even out each topic and
     /// the load. This also gives the internal topics up to 3 replicas
@@ -55,6 +58,60 @@ pub enum ClusterCommand {
         /// How the moves are carried out.
         #[command(flatten)]
         moves: moves::MoveArgs,
+    },
+    /// Move one partition to other brokers, or give it another preferred leader
+    Move {
+        /// The topic's name
+        topic: String,
+        /// The partition's index
+        partition: i32,
+        /// All brokers that are to have it, such as 2,3,4. The first is the preferred leader
+        #[arg(long, value_name = "IDS", value_delimiter = ',', required = true)]
+        to: Vec<i32>,
+        /// How the move is carried out.
+        #[command(flatten)]
+        moves: moves::MoveArgs,
+    },
+    /// Give each partition of a topic more or fewer replicas
+    ReplicationFactor {
+        /// The topic's name
+        topic: String,
+        /// The new number of replicas
+        #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+        count: u16,
+        /// How the moves are carried out.
+        #[command(flatten)]
+        moves: moves::MoveArgs,
+    },
+    /// Let a broker hand over all partitions that it leads, and take none back until you end that.
+    /// Its replicas stay in sync
+    Maintenance {
+        /// The broker's node id
+        node_id: i32,
+        /// End the maintenance, and give the broker its partitions back
+        #[arg(long)]
+        end: bool,
+    },
+    /// List the replicas on each disk, with their sizes
+    Replicas {
+        /// List only those of this broker
+        #[arg(long, value_name = "ID")]
+        broker: Option<i32>,
+        /// Print one JSON array
+        #[arg(long)]
+        json: bool,
+    },
+    /// Move a broker's replica of a partition to another of its log directories
+    MoveToDisk {
+        /// The topic's name
+        topic: String,
+        /// The partition's index
+        partition: i32,
+        /// The directory, as `ringlog cluster status` shows it
+        path: String,
+        /// The broker's node id
+        #[arg(long, value_name = "ID", default_value_t = 1)]
+        broker: i32,
     },
     /// Cancel the controller's plan and all moves of partitions that are in progress, and remove
     /// all replication throttles of topics and brokers
@@ -102,6 +159,22 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
         }
         ClusterCommand::Decommission { node_id, moves } => {
             moves::decommission(bootstrap, *node_id, moves)
+        }
+        ClusterCommand::Move { topic, partition, to, moves } => {
+            placement::move_partition(bootstrap, topic, *partition, to, moves)
+        }
+        ClusterCommand::ReplicationFactor { topic, count, moves } => {
+            placement::change_factor(bootstrap, topic, *count, moves)
+        }
+        ClusterCommand::Maintenance { node_id, end: false } => {
+            maintenance::begin(bootstrap, *node_id)
+        }
+        ClusterCommand::Maintenance { node_id, end: true } => maintenance::end(bootstrap, *node_id),
+        ClusterCommand::Replicas { broker, json } => {
+            disks::list_replicas(&mut *args.connect.admin()?, *broker, *json)
+        }
+        ClusterCommand::MoveToDisk { topic, partition, path, broker } => {
+            disks::move_replica(&mut *args.connect.admin()?, topic, *partition, *broker, path)
         }
         ClusterCommand::ForceLeaders { yes } => forced::force_leaders(bootstrap, *yes),
         ClusterCommand::Shards { json } => shards::list(bootstrap, *json),

@@ -41,7 +41,7 @@ pub struct MoveArgs {
 
 /// How a plan has ended for the command.
 #[derive(PartialEq, Eq)]
-enum BalancingOutcome {
+pub enum BalancingOutcome {
     /// All goals are met.
     Complete,
     /// The plan is carried out, but the command does not know that the racks and disks are fine.
@@ -149,7 +149,7 @@ pub fn cancel(bootstrap: &BootstrapServers) -> Result<()> {
 
 /// Shows the plan for `task`, and has it carried out if the user agrees. If the controller is
 /// already at that task, only the throttle changes.
-fn run(
+pub fn run(
     bootstrap: &BootstrapServers,
     view: &ClusterView,
     task: BalancingTask,
@@ -157,7 +157,8 @@ fn run(
 ) -> Result<BalancingOutcome> {
     let rate =
         parse_size(&args.throttle).map_err(|why| Error::invalid(format!("--throttle: {why}")))?;
-    let job = BalancingJob { task, rate: i64::try_from(rate).unwrap_or(i64::MAX).max(1) };
+    let job =
+        BalancingJob { task: task.clone(), rate: i64::try_from(rate).unwrap_or(i64::MAX).max(1) };
     let status = read_plan(&mut BrokerClient::connect(bootstrap)?)?;
     if status.takes_plans && status.task == Some(task.to_string()) {
         say("The controller is already carrying out this plan.");
@@ -165,12 +166,12 @@ fn run(
         return ask_and_watch(bootstrap, job).map(|()| BalancingOutcome::CarriedOut);
     }
     check_at_rest(&mut BrokerClient::connect(bootstrap)?)?;
-    let round = usage::plan(bootstrap, view, task)?;
+    let round = usage::plan(bootstrap, view, &task)?;
     if !status.takes_plans {
         // Nobody but this command checks that the new replicas will be of use.
         usage::check_receivers(bootstrap, view, &round)?;
     }
-    show(view, &round, task, args);
+    show(view, &round, &task, args);
     confirm("Carry it out?", args.yes)?;
     // The controller or another operator may have begun moves in the meantime.
     check_at_rest(&mut BrokerClient::connect(bootstrap)?)?;
@@ -185,7 +186,7 @@ fn run(
     Ok(if meets_goals { BalancingOutcome::Complete } else { BalancingOutcome::CarriedOut })
 }
 
-fn show(view: &ClusterView, round: &ReassignmentRound, task: BalancingTask, args: &MoveArgs) {
+fn show(view: &ClusterView, round: &ReassignmentRound, task: &BalancingTask, args: &MoveArgs) {
     let ReassignmentRound { moves, is_last, uneven_partitions, crowded_brokers } = round;
     let row = |it: &PartitionMove| {
         vec![format!("{}-{}", it.topic, it.index), numbers(&it.from), numbers(&it.to)]
@@ -228,7 +229,9 @@ fn show(view: &ClusterView, round: &ReassignmentRound, task: BalancingTask, args
     if !is_last {
         say("Further moves follow when these have made room for them.");
     }
-    say("At the end, all partitions get their preferred leaders.");
+    if task.chosen_count().is_none() {
+        say("At the end, all partitions get their preferred leaders.");
+    }
     if let BalancingTask::Balance { min_isr: count @ 1.., .. } = task {
         say(&format!("Then min.insync.replicas becomes {count}."));
     }

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use clap::Args;
 use ringlog_client::{
-    Admin, BootstrapServers, ClusterStatus, ErrorKind, PartitionHealth, Result, VoterStatus,
-    counted, now,
+    Admin, BootstrapServers, Capacity, ClusterStatus, ErrorKind, GapKind, Gaps, PartitionHealth,
+    Result, VoterStatus, counted, now,
 };
 use serde_json::json;
 
-use super::{direct, moves};
-use crate::output::numbers;
-use crate::output::say;
+use super::{direct, disks, moves};
+use crate::output::{json_with_gaps, numbers, say};
 use crate::{table, time};
 
 /// The pause between two looks at the cluster while the command waits.
@@ -42,9 +41,11 @@ struct Demands {
     all_are_reached: bool,
 }
 
-fn read(bootstrap: &BootstrapServers, demands: Demands) -> Result<ClusterStatus> {
+/// Also returns the handle, which knows what the status lacks.
+fn read(bootstrap: &BootstrapServers, demands: Demands) -> Result<(ClusterStatus, Admin)> {
     let Demands { brokers_min, all_are_reached } = demands;
-    let mut status = Admin::connect(bootstrap)?.confirmed_cluster_status()?;
+    let mut admin = Admin::connect(bootstrap)?;
+    let mut status = admin.confirmed_cluster_status()?;
     if status.is_quorum_hidden {
         let hidden = "The state of the controllers is not known. It needs Describe on the cluster.";
         status.problems.push(hidden.into());
@@ -58,10 +59,10 @@ fn read(bootstrap: &BootstrapServers, demands: Demands) -> Result<ClusterStatus>
         status.problems.push(format!("These brokers have not answered all the others yet: {ids}."));
     }
     status.is_healthy = status.problems.is_empty();
-    Ok(status)
+    Ok((status, admin))
 }
 
-fn text(status: &ClusterStatus) -> String {
+fn text(status: &ClusterStatus, capacity: Option<&Capacity>, gaps: &Gaps) -> String {
     let mut text = format!("cluster {}\n", status.cluster_id);
     if let Some(quorum) = &status.quorum {
         let row = |it: &VoterStatus| {
@@ -81,7 +82,11 @@ fn text(status: &ClusterStatus) -> String {
         vec![
             it.id.to_string(),
             it.address.clone(),
-            if it.is_fenced { "fenced" } else { "running" }.to_string(),
+            match (it.is_fenced, it.is_answering) {
+                (true, _) => "fenced".into(),
+                (false, true) => "running".into(),
+                (false, false) => "no answer".into(),
+            },
             it.rack.clone().unwrap_or("-".into()),
             it.leaders.to_string(),
             it.replicas.to_string(),
@@ -89,6 +94,8 @@ fn text(status: &ClusterStatus) -> String {
     });
     let head = ["BROKER", "ADDRESS", "STATE", "RACK", "LEADERS", "REPLICAS"];
     text += &format!("\n{}\n", table::render(&head, &rows.collect::<Vec<_>>()));
+    text.extend(capacity.map(disks::capacity_text));
+    text.extend(gaps.texts().map(|gap| format!("Incomplete: {gap}\n")));
     text.extend(status.plan.iter().map(|plan| moves::progress(plan) + "\n"));
     text.extend(status.warnings.iter().map(|warning| format!("Warning: {warning}\n")));
     if status.is_healthy {
@@ -101,7 +108,7 @@ fn text(status: &ClusterStatus) -> String {
     }
 }
 
-fn json(status: &ClusterStatus) -> String {
+fn json(status: &ClusterStatus, capacity: Option<&Capacity>, gaps: &Gaps) -> String {
     let names = |is_offline: bool| -> Vec<String> {
         let all = status.unhealthy_partitions.iter();
         let chosen = all.filter(|it| (it.health == PartitionHealth::Offline) == is_offline);
@@ -110,7 +117,9 @@ fn json(status: &ClusterStatus) -> String {
     let mut object = json!(status);
     object["offline_partitions"] = json!(names(true));
     object["under_replicated_partitions"] = json!(names(false));
-    object.to_string()
+    object["disks"] = json!(capacity.map(|capacity| &capacity.disks));
+    object["losses"] = json!(capacity.map(|capacity| &capacity.losses));
+    json_with_gaps(&object, gaps).trim_end().into()
 }
 
 /// Looks at the cluster until it is healthy, `seconds` have passed, or `goes_on` returns false.
@@ -119,12 +128,12 @@ fn wait(
     demands: Demands,
     seconds: u32,
     mut goes_on: impl FnMut() -> bool,
-) -> Result<ClusterStatus> {
+) -> Result<(ClusterStatus, Admin)> {
     let deadline = now() + Duration::from_secs(seconds.into());
     loop {
         let status = read(bootstrap, demands);
         let is_final = match &status {
-            Ok(status) => status.is_healthy,
+            Ok((status, _)) => status.is_healthy,
             Err(error) => error.kind == ErrorKind::LoginFailed,
         };
         if is_final || now() >= deadline || !goes_on() {
@@ -142,13 +151,22 @@ pub fn wait_until_healthy(
     goes_on: impl FnMut() -> bool,
 ) -> bool {
     let demands = Demands { brokers_min: brokers, all_are_reached: false };
-    wait(bootstrap, demands, u32::MAX, goes_on).is_ok_and(|status| status.is_healthy)
+    wait(bootstrap, demands, u32::MAX, goes_on).is_ok_and(|(status, _)| status.is_healthy)
 }
 
 pub fn run(bootstrap: &BootstrapServers, args: &StatusArgs) -> Result<ExitCode> {
     let demands = Demands { brokers_min: args.brokers, all_are_reached: args.wait.is_some() };
-    let mut status = wait(bootstrap, demands, args.wait.unwrap_or(0), || true)?;
+    let (mut status, mut admin) = wait(bootstrap, demands, args.wait.unwrap_or(0), || true)?;
     status.warnings.extend(direct::forgotten_throttle(bootstrap, &status));
-    say(&if args.json { json(&status) } else { text(&status) });
+    let capacity = match admin.capacity(&status) {
+        Ok(capacity) => Some(capacity),
+        Err(why) => {
+            admin.gaps.note(GapKind::Rights, format!("The disks are not known: {}.", why.reason));
+            None
+        }
+    };
+    status.warnings.extend(capacity.iter().flat_map(|capacity| capacity.warnings.clone()));
+    let show = if args.json { json } else { text };
+    say(&show(&status, capacity.as_ref(), &admin.gaps));
     Ok(if status.is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -40,10 +40,11 @@ struct ClusterUsage {
 pub fn plan(
     bootstrap: &BootstrapServers,
     view: &ClusterView,
-    task: BalancingTask,
+    task: &BalancingTask,
 ) -> Result<ReassignmentRound> {
     let mut leaderless = view.partitions.iter().filter(|it| it.leader < 0);
-    if let Some(lost) = leaderless.find(|it| task.demands_copy(&it.topic, &it.replicas)) {
+    if let Some(lost) = leaderless.find(|it| task.demands_change(&it.topic, it.index, &it.replicas))
+    {
         return Err(Error::refused(format!(
             "{} has no leader, so it cannot be copied. Start its brokers first. If its records \
              are lost for good, delete the topic, or start its node with an empty directory and \
@@ -51,10 +52,16 @@ pub fn plan(
             lost.name()
         )));
     }
-    let usage = measure(bootstrap, view).unwrap_or_else(|why| {
-        say(&format!("The sizes are not known, so the plan only counts replicas: {why}"));
-        ClusterUsage::default()
-    });
+    // The traffic takes seconds to measure, and hardly matters for the replicas of one topic.
+    let is_chosen = task.chosen_count().is_some();
+    let usage = match measure(bootstrap, view, !is_chosen) {
+        Ok(usage) => usage,
+        Err(why) if is_chosen => return Err(why.about("the room on the disks cannot be checked")),
+        Err(why) => {
+            say(&format!("The sizes are not known, so the plan only counts replicas: {why}"));
+            ClusterUsage::default()
+        }
+    };
     let brokers = view.brokers.iter().map(|it| BrokerModel {
         id: it.broker_id,
         rack: it.rack.clone(),
@@ -68,6 +75,7 @@ pub fn plan(
         topics.entry(&it.topic).or_default().push(PartitionModel {
             index: it.index,
             replicas: it.replicas.clone(),
+            lagging: it.replicas.iter().copied().filter(|id| !it.isr.contains(id)).collect(),
             bytes: usage.bytes.get(at).copied().unwrap_or(0),
             bytes_per_second: usage.traffic.get(at).copied().unwrap_or(0),
             is_fixed: it.leader < 0,
@@ -105,12 +113,16 @@ pub fn check_receivers(
     Ok(())
 }
 
-fn measure(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<ClusterUsage> {
+fn measure(
+    bootstrap: &BootstrapServers,
+    view: &ClusterView,
+    wants_traffic: bool,
+) -> Result<ClusterUsage> {
     let began = now();
     let first = ask_all(bootstrap, view)?;
     let bytes = sizes(view, &first);
     let mut traffic = Vec::new();
-    if bytes.iter().copied().fold(0, i64::saturating_add) >= BYTES_MIN {
+    if wants_traffic && bytes.iter().copied().fold(0, i64::saturating_add) >= BYTES_MIN {
         say(&format!("Measuring the traffic for {} seconds.", WATCH.as_secs()));
         std::thread::sleep(WATCH);
         let later = sizes(view, &ask_all(bootstrap, view)?);
@@ -124,7 +136,7 @@ fn measure(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<ClusterUs
 
 fn ask_all(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<LogDirsByBroker> {
     let ask = |(id, address)| {
-        let everything = DescribeLogDirsRequest { topics: None };
+        let everything = DescribeLogDirsRequest { topics: None, include_growth: false };
         let response: DescribeLogDirsResponse = BrokerClient::connect(&bootstrap.at(address))?
             .call(&describe_log_dirs::API, &everything)?;
         check(response.error_code, &None).map(|()| (id, response.results))

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ringlog_client::view::{QuorumInfo, address_of, describe_brokers};
 use ringlog_client::{BootstrapServers, BrokerClient, Result};
+use ringlog_wire::activity;
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::api::describe_quorum::ReplicaState;
 use ringlog_wire::api::{self, Api};
@@ -102,7 +103,9 @@ fn api_lines(broker: &BootstrapServers) -> Result<Vec<String>> {
             None => format!("\tUNKNOWN({key}): {range}"),
         }
     };
-    Ok(response.api_keys.into_iter().map(line).collect())
+    // Kafka's script would not be told of the API that only Ringlog's commands use.
+    let for_all = response.api_keys.into_iter().filter(|api| api.api_key != activity::API.key);
+    Ok(for_all.map(line).collect())
 }
 
 /// Runs `kafka-metadata-quorum`.

@@ -2,6 +2,7 @@
 
 use ringlog_client::{
     Admin, Error, NewMessage, NewTopic, RecordsToDelete, StartPosition, TopicDescription,
+    trim_remarks,
 };
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::internal_topics::dependents_of;
@@ -71,7 +72,8 @@ pub(super) fn plan_trim(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationR
         first_kept: StartPosition,
     }
     let Wish { name, partitions, first_kept } = parse(call.body)?;
-    json(admin.plan_trim(&name, &partitions, first_kept)?)
+    let plan = admin.plan_trim(&name, &partitions, first_kept.clone())?;
+    json(serde_json::json!({ "remarks": trim_remarks(&plan, &first_kept), "plan": plan }))
 }
 
 /// Deletes exactly the messages that the user has seen in the preview.

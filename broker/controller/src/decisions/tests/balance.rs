@@ -1,8 +1,9 @@
 //! The controller carries out an operator's plans, and those for a new broker or a full disk.
 
 use ringlog_metadata::cluster::balance::{self, BalancingTask};
+use ringlog_metadata::cluster::maintenance::MAINTENANCE;
 use ringlog_metadata::cluster::throttle::{self, ThrottleSide};
-use ringlog_metadata::image::RESOURCE_BROKER;
+use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage, UnreachedBroker};
 
 use super::*;
@@ -386,4 +387,87 @@ fn new_partitions_avoid_a_broker_that_most_others_cannot_reach() {
     assert!(!is_used(&cluster));
     cluster.report(15, ALL);
     assert!(is_used(&cluster));
+}
+
+impl Cluster {
+    /// Changes one setting. Returns whether that is accepted.
+    fn set(&mut self, kind: i8, resource: &str, name: &str, value: &str) -> bool {
+        let changes = vec![(name.into(), AlterConfigOp::Set, Some(value.into()))];
+        let resources = vec![ResourceChange { kind, name: Ok(resource.into()), changes }];
+        let changes = ConfigChanges { resources, ..ConfigChanges::default() };
+        self.controller.alter_configs(0, &changes, &mut self.out)[0].is_ok()
+    }
+
+    fn topic_name(&self) -> String {
+        self.controller.image().topics[&id(900)].name.to_string()
+    }
+
+    /// Has a task carried out to its end, although the controller fails over on the way.
+    fn carry_out(&mut self, task: &str) {
+        assert!(self.ask(Some(&format!("{task} at {RATE}"))), "{task}");
+        self.report(15, ALL);
+        self.fail_over();
+        self.catch_up();
+        self.report(15, ALL);
+        assert!(self.is_at_rest(), "{task}: {:?}", self.obstacle());
+    }
+
+    fn assignments(&self) -> Vec<Vec<i32>> {
+        self.partitions().map(|(_, it)| it.replicas.clone()).collect()
+    }
+}
+
+#[test]
+fn a_chosen_move_changes_its_partition_and_no_other() {
+    let mut cluster = joined(3, 0);
+    let topic = cluster.topic_name();
+    let mut expected = cluster.assignments();
+    for to in [vec![4, 1, 2], vec![2, 4, 1], vec![3]] {
+        let ids = Vec::from_iter(to.iter().map(i32::to_string)).join(",");
+        cluster.carry_out(&format!("move {topic} 5 to {ids}"));
+        assert_eq!(cluster.partitions().nth(5).unwrap().1.leader, to[0]);
+        expected[5] = to;
+        assert_eq!(cluster.assignments(), expected);
+    }
+}
+
+#[test]
+fn a_topic_gets_more_and_fewer_replicas_but_not_fewer_than_its_minimum() {
+    let mut cluster = joined(2, 0);
+    let topic = cluster.topic_name();
+    let leaders = |cluster: &Cluster| Vec::from_iter(cluster.partitions().map(|(_, it)| it.leader));
+    let before = leaders(&cluster);
+    cluster.carry_out(&format!("replication-factor {topic} 4"));
+    assert_eq!(ALL.iter().map(|id| cluster.share(*id).0).collect::<Vec<_>>(), [24; 4]);
+    assert!(cluster.set(RESOURCE_TOPIC, &topic, "min.insync.replicas", "2"));
+    assert!(!cluster.ask(Some(&format!("replication-factor {topic} 1 at {RATE}"))));
+    assert!(!cluster.ask(Some(&format!("move {topic} 0 to 1 at {RATE}"))));
+    cluster.carry_out(&format!("replication-factor {topic} 2"));
+    assert!(cluster.assignments().iter().all(|replicas| replicas.len() == 2));
+    assert!(ALL.iter().all(|id| (11..=13).contains(&cluster.share(*id).0)));
+    assert_eq!(leaders(&cluster), before);
+}
+
+#[test]
+fn a_chosen_move_does_not_fill_a_disk() {
+    let mut cluster = joined(3, 0);
+    let before = cluster.assignments();
+    assert!(cluster.ask(Some(&format!("move {} 0 to 4,1,2 at {RATE}", cluster.topic_name()))));
+    cluster.report_with_full(15, ALL, &[4]);
+    let Some(BalancingObstacle::Refused(why)) = cluster.obstacle() else { panic!("it moves") };
+    assert!(why.contains("cannot go to broker 4"), "{why}");
+    assert_eq!(cluster.assignments(), before);
+}
+
+#[test]
+fn a_broker_in_maintenance_leads_only_what_no_other_can() {
+    let mut cluster = joined(3, 0);
+    assert!(!cluster.set(RESOURCE_BROKER, "", MAINTENANCE, "true"), "it is no default");
+    assert!(cluster.set(RESOURCE_BROKER, "1", MAINTENANCE, "true"));
+    assert_eq!(cluster.share(1), (24, 0));
+    // The periodic return to the preferred leaders passes it by.
+    cluster.report(400, &[]);
+    assert_eq!(cluster.share(1), (24, 0));
+    cluster.wait(30_000, &[1, 4]);
+    assert_eq!(cluster.share(1), (24, 24), "the others are fenced");
 }

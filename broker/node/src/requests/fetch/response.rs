@@ -104,6 +104,9 @@ pub(super) fn count_fetched(
         counts.fetch_failed += u64::from(is_error);
         counts.bytes_out += bytes;
         cx.counters.traffic.bytes_out += bytes;
+        if is_error || bytes > 0 {
+            cx.count_partition_request(fetch.from, bytes, is_error);
+        }
         if is_error {
             cx.counters.error(ringlog_wire::api::fetch::API.key, result.error);
         }

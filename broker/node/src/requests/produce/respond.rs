@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringlog_api::{ResponseTarget, produce};
+use ringlog_api::{EncodedResponse, ResponseTarget, produce};
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::DisconnectReason;
@@ -34,11 +34,13 @@ fn send_response(cx: &mut Context<'_>, pending: &PendingProduce) {
             return cx.emit(ShareEvent::DeadLettersWritten(key, pending.entries[0].error));
         }
     };
+    let mut has_failed_partition = false;
     for entry in pending.entries.iter().filter(|entry| !entry.error.is_none()) {
         cx.counters.error(to.api.key, entry.error);
+        has_failed_partition = true;
     }
     let bytes = produce::build_response(cx.metadata, to, &pending.topics, &pending.entries);
-    cx.respond(to, bytes.into());
+    cx.respond(to, EncodedResponse { has_failed_partition, ..bytes.into() });
 }
 
 /// Whether a client's request needs no follower, and no disk that hangs. As in Kafka, its timeout

@@ -85,8 +85,10 @@ pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure
 fn stored_bytes(cluster: &Cluster<'_>, id: u8) -> Result<f64, Failure> {
     let mut client =
         BrokerClient::connect(&BootstrapServers::new(&cluster.address(id).to_string()))?;
-    let response: DescribeLogDirsResponse =
-        client.call(&describe_log_dirs::API, &DescribeLogDirsRequest { topics: None })?;
+    let response: DescribeLogDirsResponse = client.call(
+        &describe_log_dirs::API,
+        &DescribeLogDirsRequest { topics: None, include_growth: false },
+    )?;
     let topics = response.results.iter().flat_map(|dir| &dir.topics);
     Ok(topics.flat_map(|topic| &topic.partitions).map(|it| it.partition_size as f64).sum())
 }

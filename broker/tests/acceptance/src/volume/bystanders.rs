@@ -94,7 +94,8 @@ impl BystanderClient {
     }
 
     fn describe_log_dirs(&mut self) -> Result<(), Failure> {
-        let request = describe_log_dirs::DescribeLogDirsRequest { topics: None };
+        let request =
+            describe_log_dirs::DescribeLogDirsRequest { topics: None, include_growth: false };
         let _: describe_log_dirs::DescribeLogDirsResponse =
             self.call(&describe_log_dirs::API, &request)?;
         Ok(())
