@@ -105,7 +105,8 @@ fn records_are_deleted_after_a_preview_and_a_topic_names_its_consumers() {
     assert!(cli.run("topic delete-records t --all", b"").1.contains("OFFSETS TO DELETE"));
     assert_eq!(left(), "abcde", "a script needs --yes");
     let plan = cli.json("topic delete-records t --partition 0 --before-offset 1 --yes");
-    assert_eq!((plan, &*left()), (json!([{"partition": 0, "start": 0, "before": 1}]), "bcde"));
+    assert_eq!(plan, json!([{"partition": 0, "start": 0, "before": 1, "end": 3}]));
+    assert_eq!(left(), "bcde");
     cli.out("topic delete-records t --before 1970-01-01T00:00:02.001Z --yes");
     assert_eq!(left(), "e");
     cli.fails("topic delete-records t --partition 2 --all --yes", 6, "partition");

@@ -134,8 +134,8 @@ fn rule_63_what_is_not_there_is_not_described() {
     for (kind, name, count) in [
         (CLIENT_METRICS, "x", 0),
         (GROUP, "x", 19),
-        // Kafka's settings without the throttles, which are not set, and 10 others.
-        (BROKER, "01", 379 + 10),
+        // Kafka's settings without the throttles, which are not set, and 11 others.
+        (BROKER, "01", 379 + 11),
     ] {
         let result = describe(&mut client, 4, kind, name, None);
         assert_eq!(

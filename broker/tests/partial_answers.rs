@@ -95,8 +95,10 @@ fn previews_say_what_they_leave_and_what_they_leave_out() {
     cli.out("settings set --broker 1 message.max.bytes=2000000");
     for change in ["set --cluster message.max.bytes=3000000", "delete --cluster message.max.bytes"]
     {
-        let changed = cli.json(&format!("settings {change}"));
-        assert!(changed["overrides"].to_string().contains("broker 1 keeps its own"), "{changed}");
+        let (_, changed, error) = answer(&cli, &format!("settings {change}"));
+        for said in [changed["overrides"].to_string(), error] {
+            assert!(said.contains("broker 1 keeps its own"), "{said}");
+        }
     }
 }
 

@@ -160,6 +160,20 @@ test('the overview has the traffic, and says when the broker is gone', async (t)
   await you.sees('The broker does not answer');
 });
 
+test('find the client that floods a topic', async (t) => {
+  const id = '<b>flood</b>';
+  await create(broker, 'flooded', 1);
+  const you = await Visitor.open(t, browser, `${broker.url}#/traffic`);
+  await eventually('the busiest client', async () => {
+    await broker.kcat(['-P', '-t', 'flooded', '-X', `client.id=${id}`], orders(0, 5000));
+    return (await you.page.locator('tbody tr').first().innerText()).includes(id);
+  });
+  await you.inspects('traffic');
+  await you.follow('Connections');
+  await you.page.getByRole('row', { name: /ringlog-console/ }).first().waitFor();
+  await you.inspects('connections');
+});
+
 test('the overview shows each disk', async (t) => {
   const broker = new Broker();
   t.after(() => broker.remove());
@@ -471,7 +485,7 @@ test('learn why a partition is offline', async (t) => {
   await you.sees(/Partition \d: The partition has no leader/);
   await you.inspects('partitions-offline');
   await you.follow('Messages');
-  await you.sees('This topic has no messages');
+  await you.sees('Nothing found in the rest');
 });
 
 test('10,000 partitions are shown one page at a time', async (t) => {

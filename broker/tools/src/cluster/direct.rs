@@ -204,7 +204,7 @@ fn change(name: String, value: Option<String>) -> AlterableConfig {
 }
 
 /// Changes settings through `broker`. A topic that is gone is no error.
-pub fn configure(broker: &BootstrapServers, resources: Vec<AlterConfigsResource>) -> Result<()> {
+fn configure(broker: &BootstrapServers, resources: Vec<AlterConfigsResource>) -> Result<()> {
     let mut client = BrokerClient::connect(broker)?;
     resources.chunks(CHANGES_MAX).try_for_each(|some| {
         let request =

@@ -8,30 +8,32 @@ use ringlog_client::{
     Admin, BootstrapServers, BrokerClient, ConfigScope, Error, Result, check, counted,
 };
 use ringlog_metadata::cluster::maintenance::MAINTENANCE;
-use ringlog_metadata::image::RESOURCE_BROKER;
 use ringlog_wire::api::elect_leaders::{
     self, ElectLeadersRequest, ElectLeadersResponse, TopicPartitions,
 };
 
-use super::direct::{self, await_view};
+use super::direct::await_view;
 use crate::output::say;
 
 fn read_view(bootstrap: &BootstrapServers, id: i32) -> Result<ClusterView> {
     let view = ClusterView::read(&mut BrokerClient::connect(bootstrap)?)?;
-    if view.brokers.iter().all(|broker| broker.broker_id != id) {
-        return Err(Error::not_found(format!("the cluster has no broker {id}")));
+    match view.brokers.iter().find(|broker| broker.broker_id == id) {
+        None => Err(Error::not_found(format!("the cluster has no broker {id}"))),
+        Some(broker) if broker.is_fenced => Err(Error::refused(format!(
+            "broker {id} is stopped. Its maintenance can begin and end only while it runs"
+        ))),
+        Some(_) => Ok(view),
     }
-    Ok(view)
 }
 
-/// Gives a broker the setting, or removes it. This also works while the broker is stopped.
-fn store(bootstrap: &BootstrapServers, id: i32, value: Option<&str>) -> Result<()> {
-    let request = ringlog_client::requests::alter_configs(
-        RESOURCE_BROKER,
-        &[id.to_string()],
-        [(MAINTENANCE, value)],
-    );
-    direct::configure(bootstrap, request.resources)
+/// Gives a broker the setting, or removes it. As in Kafka, only that broker takes the request.
+fn store(bootstrap: &BootstrapServers, id: i32, is_in_maintenance: bool) -> Result<()> {
+    let name = MAINTENANCE.to_string();
+    let (set, delete) = match is_in_maintenance {
+        true => (BTreeMap::from([(name, "true".to_string())]), Vec::new()),
+        false => (BTreeMap::new(), vec![name]),
+    };
+    Admin::connect(bootstrap)?.change_settings(&ConfigScope::Broker(id), &set, &delete)
 }
 
 /// The running brokers that are in maintenance.
@@ -66,11 +68,11 @@ pub fn begin(bootstrap: &BootstrapServers, id: i32) -> Result<()> {
             first.name()
         )));
     }
-    store(bootstrap, id, Some("true"))?;
+    store(bootstrap, id, true)?;
     let leads_nothing = |view: &ClusterView| view.partitions.iter().all(|it| it.leader != id);
     if await_view(bootstrap, leads_nothing).is_err() {
         if is_new {
-            store(bootstrap, id, None)?;
+            store(bootstrap, id, false)?;
         }
         return Err(Error::refused(format!(
             "broker {id} has kept partitions. Their other replicas have fallen behind, or the \
@@ -86,7 +88,7 @@ pub fn begin(bootstrap: &BootstrapServers, id: i32) -> Result<()> {
 
 pub fn end(bootstrap: &BootstrapServers, id: i32) -> Result<()> {
     let view = read_view(bootstrap, id)?;
-    store(bootstrap, id, None)?;
+    store(bootstrap, id, false)?;
     let mut preferred = BTreeMap::<&String, Vec<i32>>::new();
     for partition in view.partitions.iter().filter(|it| it.replicas.first() == Some(&id)) {
         preferred.entry(&partition.topic).or_default().push(partition.index);
