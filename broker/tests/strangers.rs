@@ -110,7 +110,7 @@ fn read_sources(dir: &Path, text: &mut String) {
 /// finds a new route too, beside many paths that are none.
 fn candidate_paths() -> BTreeSet<String> {
     let mut code = String::new();
-    for dir in ["console/src", "registry/src", "tools/src/registry"] {
+    for dir in ["client/src/http", "console/src", "registry/src", "tools/src/registry"] {
         read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(dir), &mut code);
     }
     let string = Regex::new(r#""([a-z0-9/._-]+)""#).unwrap();

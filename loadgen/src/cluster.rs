@@ -22,8 +22,6 @@ pub mod watch;
 
 /// The leader of a partition that has none.
 pub const NO_LEADER: i32 = -1;
-/// Kafka's number for a broker in DescribeConfigs.
-pub const RESOURCE_BROKER: i8 = 4;
 
 /// A topic of the run.
 #[derive(Debug)]
@@ -66,7 +64,7 @@ pub struct LeaderView {
 /// The brokers and topics of a run.
 #[derive(Debug, Default)]
 pub struct Cluster {
-    security: SecurityConfig,
+    pub security: SecurityConfig,
     pub topics: Vec<RunTopic>,
     by_name: HashMap<String, usize>,
     by_id: HashMap<Uuid, usize>,
@@ -194,15 +192,9 @@ impl Cluster {
         Ok(response)
     }
 
-    /// Whether the first broker has a setting that only Ringlog knows.
-    pub fn is_ringlog(&self) -> bool {
-        let Some(broker) = self.view().addresses.advertised().keys().next().copied() else {
-            return false;
-        };
-        let ask =
-            |mut control: ControlConnection| control.settings(RESOURCE_BROKER, &broker.to_string());
-        let settings = self.connect(broker).and_then(ask).unwrap_or_default();
-        settings.iter().any(|setting| setting.name.starts_with("ringlog."))
+    /// The ids of the brokers that are known.
+    pub fn brokers(&self) -> Vec<i32> {
+        self.view().addresses.advertised().keys().copied().collect()
     }
 
     /// Makes these topics the run's.

@@ -12,7 +12,7 @@ use clap::Args;
 
 use self::metrics::ComparisonVerdict;
 use self::plan::Configuration;
-use self::results::{BenchmarkRound, ComparisonResults, SearchRow};
+use self::results::{BenchmarkRound, ComparisonResults, ResultRow, SearchRow};
 use self::spread::{ROUNDS_MIN, TIME_FACTOR_MAX};
 use crate::error::Error;
 use crate::measure::hdr_log::{self, LoggedHistograms};
@@ -30,6 +30,7 @@ mod nodes;
 mod page;
 mod plan;
 mod prewarm;
+mod repeats;
 mod results;
 pub mod self_test;
 mod spread;
@@ -50,7 +51,8 @@ pub struct CompareArguments {
     /// Compare these values. The key is an option of `run` or of `ringlog`, a setting of
     /// Kafka's clients or brokers, `nodes`, `data-dir` or `broker`. A broker is `ringlog`, the path
     /// of another build, or the HOST:PORT of a running broker of any kind, and `NAME@` in front
-    /// names it. You can repeat this option
+    /// names it. With several brokers, `command-config` has a file for each. You can repeat this
+    /// option
     #[arg(long, value_name = "KEY=A,B", value_parser = parse_pair)]
     vary: Vec<(String, String)>,
     /// Give such a key the same value in all configurations. You can repeat this option, and give
@@ -323,7 +325,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn write_page(&mut self) -> Result<PathBuf, Error> {
-        self.results.heading = page::heading(&self.arguments.vary, &self.results);
+        self.results.heading = page::heading(&plan::dimensions(self.arguments), &self.results);
         page::write(&self.results, &self.folder)
     }
 
@@ -401,6 +403,7 @@ impl<'a> Comparison<'a> {
             self.measure_round(&mut order, rate, &name)?;
         }
         self.warn_of_rising_rates(&order, case);
+        self.repeat_disturbed(&order, rate, &title)?;
 
         let default_limit = began.elapsed() * TIME_FACTOR_MAX;
         let limit = self.arguments.decide_within.map_or(default_limit, Duration::from_secs_f64);
@@ -415,6 +418,7 @@ impl<'a> Comparison<'a> {
             let name =
                 format!("{title}, further round {rounds} for a verdict (at most {left} left)");
             self.measure_round(&mut order, rate, &name)?;
+            self.repeat_disturbed(&order, rate, &title)?;
         }
         Ok(())
     }
@@ -468,7 +472,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Runs each configuration once. One that has failed gets no more rounds.
+    /// Runs each configuration once.
     fn measure_round(
         &mut self,
         order: &mut [&Configuration],
@@ -476,31 +480,60 @@ impl<'a> Comparison<'a> {
         name: &str,
     ) -> Result<(), Error> {
         for configuration in order.iter().take_while(|_| !interrupt::was_asked()) {
-            let Configuration { workload, label, .. } = configuration;
-            let options = configuration.options(rate)?;
-            let rate = options.producing.rate;
-            if self.results.row(workload, rate, label).failure.is_some() {
-                continue;
-            }
-            say!("{name}: {label}");
-            let measured = self.measure(configuration, options);
-            let row = self.results.row(workload, rate, label);
-            // With `--extend`, a case that an earlier comparison has given up gets new time.
-            row.warnings.remove(OUT_OF_TIME);
-            row.warnings.extend(configuration.warnings.clone());
-            match measured {
-                Ok(round) => row.add(round),
-                Err(_) if interrupt::was_asked() => {}
-                Err(error) => row.failure = Some(error.to_string()),
-            }
-            if let Some(failure) = &row.failure {
-                say!("  failed: {failure}");
-            }
-            self.write_page()?;
+            self.add_run(configuration, rate, name, ResultRow::add)?;
         }
         // This way, a machine that gets slower or faster affects all configurations alike.
         order.reverse();
         Ok(())
+    }
+
+    fn repeat_disturbed(
+        &mut self,
+        order: &[&Configuration],
+        rate: Option<&str>,
+        title: &str,
+    ) -> Result<(), Error> {
+        let name = format!("{title}, repeat of a disturbed run");
+        for configuration @ Configuration { workload, label, .. } in order {
+            let messages_per_second = configuration.options(rate)?.producing.rate;
+            while !interrupt::was_asked()
+                && repeats::is_due(self.results.row(workload, messages_per_second, label))
+            {
+                self.add_run(configuration, rate, &name, repeats::add)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a configuration unless it has failed, and has `add` put the round into its row.
+    fn add_run(
+        &mut self,
+        configuration: &Configuration,
+        rate: Option<&str>,
+        name: &str,
+        add: fn(&mut ResultRow, BenchmarkRound),
+    ) -> Result<(), Error> {
+        let Configuration { workload, label, .. } = configuration;
+        let options = configuration.options(rate)?;
+        let rate = options.producing.rate;
+        if self.results.row(workload, rate, label).failure.is_some() {
+            return Ok(());
+        }
+        say!("{name}: {label}");
+        let measured = self.measure(configuration, options);
+        let row = self.results.row(workload, rate, label);
+        // With `--extend`, a case that an earlier comparison has given up gets new time.
+        row.warnings.remove(OUT_OF_TIME);
+        row.warnings.extend(configuration.warnings.clone());
+        match measured {
+            Ok(round) => add(row, round),
+            Err(_) if interrupt::was_asked() => {}
+            Err(error) => row.failure = Some(error.to_string()),
+        }
+        if let Some(failure) = &row.failure {
+            say!("  failed: {failure}");
+        }
+        self.write_page().map(drop)
     }
 
     fn measure(

@@ -3,6 +3,7 @@
 
 pub(crate) mod arrivals;
 pub(crate) mod collector;
+pub mod conditions;
 pub(crate) mod disk;
 pub mod emulation;
 pub mod hdr_log;

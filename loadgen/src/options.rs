@@ -130,10 +130,10 @@ pub struct RunOptions {
     /// counts as latency [default: 1500 with --cpus, and otherwise 0]
     #[arg(long, value_name = "MICROS")]
     pub spin_micros: Option<u32>,
-    /// The port of `--http-listen` on Ringlog nodes whose processes are not visible here. Their
-    /// metrics tell their CPU time and their shards
-    #[arg(long, default_value_t = 9644, value_name = "PORT")]
-    pub metrics_port: u16,
+    /// The HTTP port of Ringlog nodes whose processes are not visible here. Their metrics tell
+    /// their CPU time and their shards [default: the port that each node names]
+    #[arg(long, value_name = "PORT")]
+    pub metrics_port: Option<u16>,
     /// Print only one JSON object, and no progress
     #[arg(long)]
     pub json: bool,

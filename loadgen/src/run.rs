@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::machine::on_cpus;
 use crate::measure::arrivals::EndToEndTracker;
 use crate::measure::collector::{ClosedInterval, IntervalCollector};
+use crate::measure::conditions::CpuSampler;
 use crate::measure::emulation;
 use crate::measure::hdr_log::HdrLog;
 use crate::measure::settings::ReportedSettings;
@@ -106,6 +107,8 @@ struct RunPlan {
     starts: Vec<i64>,
     /// Where the groups end or begin again, if that is known in advance.
     ends: Option<Vec<i64>>,
+    /// The messages of `--backlog`.
+    backlog: u64,
     probe: UsageProbe,
     warnings: Vec<String>,
 }
@@ -148,7 +151,7 @@ fn prepare_and_measure(
     }
     cluster.watch(keep_free);
     if consuming.backlog > 0 {
-        write_backlog(options, cluster, message_bytes)?;
+        plan.backlog = write_backlog(options, cluster, message_bytes)?;
     }
     if consuming.repeat || options.seconds().is_none() && options.messages.is_none() {
         plan.ends = Some(offsets(LATEST)?);
@@ -190,12 +193,12 @@ fn check_space(
     )))
 }
 
-/// Writes the `--backlog` at full speed.
+/// Writes the `--backlog` at full speed, and returns the number of its messages.
 fn write_backlog(
     options: &RunOptions,
     cluster: &Arc<Cluster>,
     message_bytes: f64,
-) -> Result<(), Error> {
+) -> Result<u64, Error> {
     let backlog = options.consuming.backlog as f64;
     say!("Writing a backlog of {:.2} GB.", backlog / 1e9);
     let mut filling = options.clone();
@@ -207,8 +210,11 @@ fn write_backlog(
     filling.producing.producers = options.producing.producers.max(1);
     filling.producing.rate = 0;
     filling.consuming.groups = 0;
-    let failure = measure(&filling, cluster, RunPlan::default())?.counts.failure;
-    failure.map_or(Ok(()), |why| Err(Error::Broker(format!("writing the backlog: {why}"))))
+    let report = measure(&filling, cluster, RunPlan::default())?;
+    match report.counts.failure {
+        Some(why) => Err(Error::Broker(format!("writing the backlog: {why}"))),
+        None => Ok(report.messages_total),
+    }
 }
 
 fn measure(
@@ -233,6 +239,7 @@ fn measure(
     };
     let log = options.hdr_log.as_deref().map(HdrLog::create).transpose()?;
     let mut collector = IntervalCollector::new(options, log);
+    collector.backlog = plan.backlog;
     let flushed = if options.sync_disks { plan.probe.flush() } else { None };
     let connected = Barrier::new(workers + 1);
     let work = |index: usize, sender: Sender<ClosedInterval>| {
@@ -245,19 +252,22 @@ fn measure(
         connected.wait();
         worker.map(Worker::run)
     };
-    let (counts, mut usage) = std::thread::scope(|scope| {
+    let (counts, usage) = std::thread::scope(|scope| {
         let (sender, seconds) = channel();
         let senders = std::iter::repeat_n(sender, workers).enumerate();
         let threads: Vec<_> = senders.map(|it| scope.spawn(move || work(it.0, it.1))).collect();
         connected.wait();
         let mut before = plan.probe.read();
+        let mut cpu = CpuSampler::new(&plan.probe, before.broker_cpu_seconds);
         let mut is_warm = false;
         for closed in seconds {
             if closed.number == -1 && !is_warm {
                 is_warm = true;
                 before = plan.probe.read();
+                cpu = CpuSampler::new(&plan.probe, before.broker_cpu_seconds);
             }
             collector.take(closed);
+            cpu.fill(&mut collector.conditions);
             shared.has_failed.fetch_or(collector.has_missed_goal(), Ordering::Relaxed);
         }
         let ended = threads.into_iter().map(|it| it.join().expect("a panic ends the process"));
@@ -265,9 +275,6 @@ fn measure(
     });
     let mut counts = counts?.into_iter().reduce(RunCounts::plus).expect("a run has a worker");
     counts.failure = cluster.view().failure.clone().or(counts.failure);
-    if plan.probe.has_foreign_metrics(&cluster.topics[0].name) {
-        usage.broker_cpu_seconds = None;
-    }
     // A flush can take minutes, and says nothing about a run that did not come to its end.
     let is_complete = counts.failure.is_none() && !shared.must_stop();
     let disk_cost = match flushed {
@@ -275,20 +282,25 @@ fn measure(
         _ => None,
     };
     let mut report = RunReport::new(shared, &collector, counts, usage, disk_cost);
-    if plan.probe.needs_metrics && usage.broker_cpu_seconds.is_none() {
+    if let Some(why) = &plan.probe.metrics_failure {
         report.warnings.push(format!(
-            "The brokers' CPU time and shards are unknown, because not all of them serve their \
-             metrics over plain HTTP on port {} (--metrics-port).",
-            options.metrics_port
+            "The brokers' CPU time and shards are unknown: {why}. See their --http-listen, and \
+             --metrics-port."
         ));
+    } else if plan.probe.asks_brokers() && usage.broker_cpu_seconds.is_none() {
+        let text = "The brokers' CPU time is unknown, because a node was restarted or was silent.";
+        report.warnings.push(text.into());
     }
     report.warnings.extend(plan.warnings);
     if collector.log.is_some() && report.is_success() {
         read_back(options, cluster, &plan.probe, &mut report);
     }
     emulation::complete(&mut report, &plan.probe);
-    if let Some(Err(error)) = collector.log.map(|log| log.finish(&report)) {
-        report.counts.failure.get_or_insert(error.to_string());
+    if let Some(mut log) = collector.log {
+        log.write_conditions(&collector.conditions);
+        if let Err(error) = log.finish(&report) {
+            report.counts.failure.get_or_insert(error.to_string());
+        }
     }
     Ok(report)
 }

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use ringlog_client::http::{CLUSTER_ID_PATH, cluster_fingerprint};
 use ringlog_loadgen::measure::hdr_log;
 use ringlog_loadgen::report::RunReport;
 use ringlog_testkit::TemporaryFolder;
@@ -326,19 +327,22 @@ fn a_comparison_takes_the_options_of_a_run() {
 
 /// Serves the metrics of a node with 32 shards, whose CPU time grows with each request. Returns the
 /// port.
-fn serve_metrics(broker: Broker) -> u16 {
+fn serve_metrics(cluster_id: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
         for (seconds, mut stream) in listener.incoming().flatten().enumerate() {
-            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
-            let topic = broker.state().topic.clone().unwrap_or_default().name;
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let request = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
             let shards = "ringlog_shard_cpu_seconds_total{shard=\"0\"} 0\n".repeat(32);
-            let page = format!(
-                "HTTP/1.0 200 OK\r\n\r\nringlog_build_info{{node_id=\"0\"}} 1\n{shards}\
-                 process_cpu_seconds_total {seconds}\nsize{{topic=\"{topic}\"}} 1\n"
-            );
-            stream.write_all(page.as_bytes()).unwrap();
+            let page = match request[0].contains(CLUSTER_ID_PATH) {
+                true => cluster_fingerprint(cluster_id),
+                false => format!(
+                    "ringlog_build_info{{node_id=\"0\"}} 1\n{shards}\
+                     process_cpu_seconds_total {seconds}\n"
+                ),
+            };
+            write!(stream, "HTTP/1.0 200 OK\r\n\r\n{page}").unwrap();
         }
     });
     port
@@ -348,17 +352,43 @@ fn serve_metrics(broker: Broker) -> u16 {
 #[ignore = "takes seconds"]
 fn the_metrics_of_a_remote_node_size_the_load_and_tell_its_cpu_time() {
     let site = Site::new();
-    site.0.state().is_ringlog = true;
-    let own = serve_metrics(site.0.clone());
-    let of_another_cluster = serve_metrics(Broker::start(1));
-    for (port, options, expected) in [
-        (own, "", "64 partitions, 1 replica, 64 producers"),
-        (own, "--json", "\"broker_cpu_seconds\":1.0,"),
-        (own, "--partitions 4", "At most 4 of the brokers' 32 shards led a partition"),
-        (of_another_cluster, "--json", "\"broker_cpu_seconds\":null,"),
-        (1, "", "CPU time and shards are unknown"),
+    site.0.state().http_address = format!("0.0.0.0:{}", serve_metrics("own"));
+    let of_another_cluster = format!("--metrics-port {}", serve_metrics("another"));
+    for (options, expected) in [
+        ("", "64 partitions, 1 replica, 64 producers"),
+        ("--json", "\"broker_cpu_seconds\":1.0,"),
+        ("--partitions 4", "At most 4 of the brokers' 32 shards led a partition"),
+        (&format!("{of_another_cluster} --json"), "\"broker_cpu_seconds\":null,"),
+        (&of_another_cluster, "does not belong to this cluster's broker 0"),
+        ("--metrics-port 1", "CPU time and shards are unknown: http://127.0.0.1:1/metrics"),
     ] {
-        let line = format!("run bulk --messages 64 --metrics-port {port} {options}");
+        let line = format!("run bulk --messages 64 {options}");
         assert_has(&output(site.start(&line), 0), expected);
     }
+}
+
+#[test]
+#[ignore = "takes seconds"]
+fn a_run_that_alone_has_missed_its_rate_is_repeated() {
+    let site = Site::new();
+    // Only the first run meets this pause.
+    site.0.state().pause = Duration::ZERO..Duration::from_secs(3);
+    let line = "compare --with broker=HERE --warmup=0 --rate 1k --duration 1 --producers 1 \
+                --partitions 1 --rounds 5 --output out";
+    let text = output(site.start(line), 0);
+    let results = std::fs::read_to_string(site.1.path().join("out/results.json")).unwrap();
+    // On a busy machine, more runs may miss their rate, and then all of them count.
+    let missed = results.matches(r#""is_rate_missed":true"#).count();
+    assert!(missed > 1 || missed == 0 && text.contains("A run was repeated"), "{text}");
+}
+
+#[test]
+fn a_log_has_the_errors_and_the_lag_of_each_second() {
+    let site = Site::new();
+    site.0.state().batch_errors.push_back(ErrorCode::NotEnoughReplicas);
+    let line = "run --messages 64 --producers 1 --partitions 1 --groups 2 --hdr-log log";
+    output(site.start(line), 0);
+    let seconds = hdr_log::read(&site.1.path().join("log")).unwrap().conditions;
+    assert_eq!(seconds.iter().filter_map(|second| second.errors).sum::<u64>(), 1);
+    assert_eq!(seconds.last().unwrap().lag, Some(0));
 }

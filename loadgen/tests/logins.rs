@@ -9,7 +9,8 @@ use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use ringlog_wire::sasl::SaslMechanism;
 use ringlog_wire::sasl::login::SaslCredentials;
 
-use crate::{Broker, run};
+use crate::cli::{Site, output};
+use crate::{Broker, assert_has, run};
 
 const LIFETIME: Duration = Duration::from_millis(100);
 const PROPERTIES: &str = "security.protocol=SASL_PLAINTEXT
@@ -62,4 +63,23 @@ fn the_blocking_client_renews_its_login_on_the_same_connection() {
         let state = broker.state();
         assert_eq!((state.connections, state.renewals), (1, renewals));
     }
+}
+
+#[test]
+fn each_broker_of_a_comparison_gets_only_its_own_login() {
+    let site = Site::new();
+    // The site's broker fails at a login, and this one without one.
+    let secured = Broker::start(1);
+    secured.state().login_lifetime = Some(Duration::from_secs(600));
+    site.1.write("alice", PROPERTIES);
+    let line = format!(
+        "compare --vary broker=open@HERE,secured@{} --warmup=0 --messages 16 --producers 1 \
+         --rounds 1 --output out --vary command-config=",
+        secured.addresses[0]
+    );
+    let refusal = output(site.start(&format!("{line}/dev/null,alice,alice")), 2);
+    assert_has(&refusal, "one file for each broker");
+    let text = output(site.start(&format!("{line}/dev/null,alice")), 0);
+    assert_has(&text, "compared with open, secured cannot");
+    assert_eq!(secured.state().lapsed_logins, 0);
 }

@@ -29,6 +29,7 @@ mod group;
 mod groups;
 mod handle;
 mod health;
+pub mod http;
 mod lag;
 mod losses;
 mod member;

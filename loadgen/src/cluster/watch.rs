@@ -41,10 +41,6 @@ fn directories(control: &mut ControlConnection) -> Result<Vec<LogDirectory>, Err
 }
 
 impl Cluster {
-    fn brokers(&self) -> Vec<i32> {
-        self.view().addresses.advertised().keys().copied().collect()
-    }
-
     /// The log directories of those brokers that answer and that let this user see them.
     pub fn directories(&self) -> Vec<LogDirectory> {
         let ask = |broker| directories(&mut self.connect(broker).ok()?).ok();

@@ -44,7 +44,7 @@ const VOLUME: MetricColumn = MetricColumn {
 };
 pub const P99: MetricColumn =
     latency("p99", MetricKind::Tail, |round| round.percentile(round.tag(), 0.99));
-const P999: MetricColumn =
+pub const P999: MetricColumn =
     latency("p99.9", MetricKind::Tail, |round| round.percentile(round.tag(), 0.999));
 pub const END_TO_END_P99: MetricColumn =
     latency("end-to-end p99", MetricKind::Consuming, |round| round.percentile("end-to-end", 0.99));

@@ -13,7 +13,7 @@ use ringlog_wire::ErrorCode;
 use serde_json::Value;
 
 use super::tls::TlsSetup;
-use crate::cluster::{Cluster, RESOURCE_BROKER};
+use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::machine::on_cpus;
 use crate::measure::disk::BlockDevice;
@@ -21,6 +21,8 @@ use crate::measure::settings::{OR, ReportedSettings};
 use crate::net::control::{ControlConnection, retry};
 use crate::options::RunOptions;
 
+/// Kafka's number for a broker in DescribeConfigs.
+const RESOURCE_BROKER: i8 = 4;
 /// The fields of a node's log line "serving" that say how it runs. Older builds lack some.
 const SERVING_FIELDS: [&str; 4] = ["shards", "io_backend", "memory", "journal_size"];
 

@@ -5,6 +5,9 @@ const VERDICTS = {
 };
 const LATENCIES = { produce: 'acknowledgement', 'end-to-end': 'producer to consumer', fetch: 'fetch' };
 
+// The widest character of an axis's label.
+const CHARACTER_PIXELS = 7;
+
 const distinct = (values) => [...new Set(values)];
 const count = (length) => Array.from({ length }, (_, index) => index);
 const { labels, colours } = results;
@@ -66,6 +69,18 @@ function drawSettings({ title, rows, settings }) {
   }
 }
 
+// Keeps the ticks of a horizontal axis whose labels have room beside the one before.
+function spacedTicks(chart, ticks, format) {
+  let edge = -Infinity;
+  return ticks.map((tick) => {
+    const middle = chart.valToPos(tick, 'x');
+    const half = (format(tick).length + 1) * CHARACTER_PIXELS / 2;
+    if (middle - half < edge) return null;
+    edge = middle + half;
+    return tick;
+  });
+}
+
 // `x` and `y` describe the axes, and `x.values` has the positions. Each line has a label and its values.
 function drawChart(parent, title, x, y, lines, style = () => ({})) {
   const figure = add(parent, 'figure');
@@ -77,7 +92,7 @@ function drawChart(parent, title, x, y, lines, style = () => ({})) {
     grid: { stroke: '#8882', width: 1 },
     ticks: { show: false },
     values: (_, ticks) => ticks.map((tick) => (tick == null ? '' : it.format(tick))),
-    ...(it.ticks && { splits: () => it.ticks, filter: (_, ticks) => ticks }),
+    ...(it.ticks && { splits: () => it.ticks, filter: (chart, ticks) => spacedTicks(chart, ticks, it.format) }),
   });
   const size = () => ({ width: figure.clientWidth, height: 260 });
   const chart = new uPlot({
@@ -132,19 +147,30 @@ function drawTimelines({ title, rows }) {
   const x = {
     name: 'time',
     values: count(rounds * length - 1),
-    ticks: rounds > 1 && count(rounds).map((round) => round * length),
-    format: (at) => `round ${Math.floor(at / length) + 1}${at % length ? `, ${at % length} s` : ''}`,
+    ticks: rounds > 1 ? count(rounds).map((round) => round * length) : count(length),
+    format: (at) => {
+      const round = `round ${Math.floor(at / length) + 1}`;
+      return rounds === 1 ? `${at} s` : at % length ? `${round}, ${at % length} s` : round;
+    },
   };
-  const lines = (figure) => rows.map(({ label, timelines }) => ({
-    label, values: x.values.map((at) => figure(timelines[Math.floor(at / length)]?.[at % length])),
-  }));
-  drawChart('timelines', `${title}: messages per second`, x, { format: compact }, lines((it) => it?.messages ?? null));
-  drawChart('timelines', `${title}: p99`, x, LATENCY, lines((it) => (it?.messages ? it.p99_ms : null)));
+  const plain = { format: compact };
+  for (const [name, y, figure] of [
+    ['messages per second', plain, (it) => it.messages],
+    ['p99', LATENCY, (it) => (it.messages ? it.p99_ms : null)],
+    ["the brokers' CPU time, in cores", plain, (it) => it.broker_cores],
+    ['lag of a group, in messages', plain, (it) => it.lag],
+    ['errors per second', plain, (it) => it.errors],
+  ]) {
+    const lines = rows.map(({ label, timelines }) => ({
+      label, values: x.values.map((at) => figure(timelines[Math.floor(at / length)]?.[at % length] ?? {}) ?? null),
+    }));
+    if (lines.some(({ values }) => values.some((value) => value != null))) drawChart('timelines', `${title}: ${name}`, x, y, lines);
+  }
 }
 
-// Each point of the `curves` is a rate and a p99. Returns whether there are any.
+// Each point of the `curves` is a rate and a p99.
 function drawCurve(parent, { name, curves, highest }) {
-  if (curves.length === 0) return false;
+  if (curves.length === 0) return;
   const values = distinct([0, ...curves.flatMap(({ points }) => points.map(([rate]) => rate))]).sort((one, other) => one - other);
   const lines = curves.map(({ label, points }) => ({ label, values: values.map((rate) => new Map(points).get(rate) || null) }));
   if (highest[0]?.goal) lines.push({ label: 'the goal', values: values.map(() => highest[0].goal) });
@@ -153,7 +179,6 @@ function drawCurve(parent, { name, curves, highest }) {
     : { stroke: '#888', width: 1, dash: [6, 4], points: { show: false } });
   drawChart(parent, `${name}: p99 against the rate`,
     { name: 'rate', values, format: (rate) => `${compact(rate)}/s` }, LATENCY, lines, style);
-  return true;
 }
 
 function drawHighestRates(parent, highest) {
@@ -173,34 +198,53 @@ function drawVerdicts(parent, { header, lines }) {
   const table = add(parent, 'table');
   const head = add(table, 'tr');
   for (const textContent of header) add(head, 'th', { textContent, scope: 'col' });
-  for (const { cells: [figure, ...values], verdict } of lines) {
+  for (const { cells: [figure, ...values], interval, verdict } of lines) {
     const line = add(table, 'tr');
     add(line, 'th', { textContent: figure, scope: 'row' });
     for (const textContent of values) add(line, 'td', { textContent });
+    add(line.lastChild.previousSibling, 'small', { textContent: interval });
     line.lastChild.className = verdict;
   }
 }
 
-// The verdict and the main pictures go to the top of the page, and the other latencies further down.
+const tagsOf = ({ rows }) => Object.keys(LATENCIES).filter((tag) => latenciesOf(rows, tag).length > 0);
+
+// The verdicts of a case, beside its main latency by percentile.
+function drawLead(it) {
+  const lead = add('workloads', 'div', { className: 'lead' });
+  const tables = add(lead, 'div', { className: 'scrolls', tabIndex: 0 });
+  for (const table of it.verdicts) drawVerdicts(tables, table);
+  if (it.verdicts.some(({ lines }) => lines.some((line) => line.interval))) {
+    add(tables, 'p', { className: 'note', textContent: `Below each ratio is its interval. ${results.certainty}` });
+  }
+  for (const tag of tagsOf(it).slice(0, 1)) drawPercentiles(lead, it, tag);
+}
+
+// The verdicts and the main pictures go to the top of the page, and the other latencies further down.
 function drawWorkload(workload) {
   if (results.workloads.length > 1) add('workloads', 'h2', { textContent: workload.name });
-  const lead = add('workloads', 'div', { className: 'lead', tabIndex: 0 });
+  const lead = add('workloads', 'div', { className: 'lead' });
   if (workload.highest.length > 0) drawHighestRates(lead, workload.highest);
   const sentences = add(lead, 'ul');
   for (const textContent of workload.sentences) add(sentences, 'li', { textContent });
-  for (const table of workload.tables) drawVerdicts(lead, table);
+  const cases = results.cases.filter((it) => it.workload === workload.name);
+  // The table of the searches has the rates at full load already.
+  const leading = cases.filter((it) => !it.isAtFullLoad || workload.highest.length === 0);
+  leading.forEach(drawLead);
   const charts = add('workloads', 'div', { className: 'charts' });
-  const hasCurve = drawCurve(charts, workload);
-  for (const it of results.cases.filter((it) => it.workload === workload.name)) {
-    const tags = Object.keys(LATENCIES).filter((tag) => latenciesOf(it.rows, tag).length > 0);
-    for (const tag of tags) {
-      const leads = tag === tags[0] && workload.pictured.includes(it.title);
-      drawHistogram(leads ? charts : 'latencies', it, tag);
-      drawPercentiles(leads && !hasCurve ? charts : 'latencies', it, tag);
+  drawCurve(charts, workload);
+  for (const it of cases) {
+    for (const [position, tag] of tagsOf(it).entries()) {
+      drawHistogram(position === 0 && workload.pictured.includes(it.title) ? charts : 'latencies', it, tag);
+      if (position > 0 || !leading.includes(it)) drawPercentiles('latencies', it, tag);
     }
   }
 }
 
+if (results.warnings.length > 0) {
+  const { length } = results.warnings;
+  document.querySelector('#alert a').textContent = `⚠ Read ${length > 1 ? `the ${length} warnings` : 'the warning'} about these runs.`;
+}
 results.workloads.forEach(drawWorkload);
 drawTable();
 for (const list of ['conclusions', 'warnings']) {

@@ -12,7 +12,7 @@ use super::histograms::{self, COLOURS, STEPS_PER_DECADE, escape};
 use super::metrics::{ComparisonVerdict, METRICS, MetricColumn, TableCell, cell, metrics};
 use super::plan::broker_name;
 use super::results::{self, BenchmarkCase, ComparisonResults, ResultRow, SearchRow, title};
-use super::spread::ROUNDS_MIN;
+use super::spread::{CERTAINTY, ROUNDS_MIN};
 use super::{highest_rates, verdicts};
 use crate::error::Error;
 use crate::measure::settings::OR;
@@ -63,8 +63,8 @@ fn settings(case: &BenchmarkCase) -> Vec<ComparedSetting<'_>> {
 }
 
 /// The title of the page, which says what was compared.
-pub fn heading(varied: &[(String, String)], results: &ComparisonResults) -> String {
-    let part = |(key, values): &(String, String)| match key.as_str() {
+pub fn heading(varied: &[(&str, &str)], results: &ComparisonResults) -> String {
+    let part = |(key, values): &(&str, &str)| match *key {
         "broker" => values.split(',').map(broker_name).collect::<Vec<_>>().join(" vs "),
         _ => format!("{key} {}", values.replace(',', " vs ")),
     };
@@ -234,6 +234,7 @@ pub fn text(results: &ComparisonResults) -> String {
     }
     text += "\nEach figure is the median of the rounds, with their range. Volume is after \
              compression.\nA ratio is that of the medians, and comes with its interval.\n";
+    text += &format!("{CERTAINTY}\n");
     if results.cases.iter().any(|case| case.rate == 0) {
         text += "At full load, each latency belongs to a different rate.\n";
     }
@@ -288,19 +289,13 @@ fn workload_data(results: &ComparisonResults, workload: &str) -> Value {
             "withoutGoal": highest_rates::without_goal(results, row),
         }));
     }
-    let mut tables = Vec::new();
-    for case in results.cases.iter().filter(|case| case.workload == workload) {
-        sentences.extend(case.rows.iter().filter_map(|row| failure(case, row)));
-        // The table of the searches has the rates at full load already.
-        if case.rate > 0 || highest.is_empty() {
-            tables.extend(verdicts::tables(case));
-        }
+    for (case, row) in results.rows().filter(|(case, _)| case.workload == workload) {
+        sentences.extend(failure(case, row));
     }
     let pictured = results.pictured_cases().filter(|case| case.workload == workload);
     json!({
         "name": workload,
         "sentences": sentences,
-        "tables": tables,
         "highest": highest,
         "curves": results.p99_curves(workload),
         "pictured": pictured.map(|case| title(workload, case.rate)).collect::<Vec<_>>(),
@@ -316,6 +311,8 @@ pub fn write(results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Erro
         json!({
             "title": title(&case.workload, case.rate),
             "workload": case.workload,
+            "isAtFullLoad": case.rate == 0,
+            "verdicts": verdicts::tables(case),
             "rows": rows,
             "settings": settings(case),
         })
@@ -324,6 +321,7 @@ pub fn write(results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Erro
     let data = json!({
         "workloads": workloads.collect::<Vec<_>>(),
         "searches": highest_rates::details(results).trim(),
+        "certainty": CERTAINTY,
         "stepsPerDecade": STEPS_PER_DECADE,
         "labels": results.labels(),
         "colours": COLOURS,
@@ -372,6 +370,7 @@ mod tests {
     use super::*;
     use crate::compare::metrics::{P99, is_judged, is_undecided, number};
     use crate::compare::results::BenchmarkRound;
+    use crate::measure::conditions::SecondConditions;
     use crate::measure::hdr_log::{HistogramInterval, LoggedHistograms};
     use crate::measure::meter::{MILLISECOND, histogram};
     use crate::report::RunReport;
@@ -391,6 +390,7 @@ mod tests {
         LoggedHistograms {
             report,
             intervals: vec![HistogramInterval { tag: "produce".into(), second: 0, latencies }],
+            conditions: Vec::new(),
         }
     }
 
@@ -432,6 +432,19 @@ mod tests {
             results.row("w", log.report.rate, label).add(BenchmarkRound::merge(&[log]));
         }
         results
+    }
+
+    #[test]
+    fn load_machines_add_up_their_errors_and_lag_but_see_the_same_brokers() {
+        let second = |errors, lag, broker_cores| SecondConditions { errors, lag, broker_cores };
+        let logs = [second(Some(1), None, Some(0.5)), second(Some(2), Some(7), Some(0.5))];
+        let logs = logs.map(|second| {
+            let mut log = LoggedHistograms { conditions: vec![second], ..log(1.0) };
+            log.report.work.duration = 1.0;
+            log
+        });
+        let merged = BenchmarkRound::merge(&logs).timeline[0].conditions;
+        assert_eq!(merged, second(Some(3), Some(7), Some(0.5)));
     }
 
     #[test]

@@ -16,6 +16,8 @@ use crate::{search, workload};
 
 /// The page has this many colours.
 pub const CONFIGURATIONS_MAX: usize = 12;
+/// The key of the file with a client's login and TLS settings.
+pub const LOGIN: &str = "command-config";
 /// The type that statfs(2) gives for tmpfs.
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// The options that the comparison sets itself, each with what the user can do instead.
@@ -131,6 +133,20 @@ pub fn canonical(key: &str) -> &str {
     workload::option_named(key).unwrap_or(key)
 }
 
+/// The varied files with logins, if each belongs to one of the varied brokers. A login must not be
+/// sent to another cluster than its own.
+fn logins_of_brokers(arguments: &CompareArguments) -> Option<&str> {
+    varied_brokers(arguments).next()?;
+    arguments.vary.iter().find(|(key, _)| canonical(key) == LOGIN).map(|(_, files)| &**files)
+}
+
+/// The keys whose values are combined with each other, and those values.
+pub fn dimensions(arguments: &CompareArguments) -> Vec<(&str, &str)> {
+    let follows_broker = |key| canonical(key) == LOGIN && logins_of_brokers(arguments).is_some();
+    let varied = arguments.vary.iter().map(|(key, values)| (&**key, &**values));
+    varied.filter(|(key, _)| !follows_broker(key)).collect()
+}
+
 /// Makes and checks the configurations of all workloads.
 ///
 /// # Errors
@@ -147,13 +163,24 @@ pub fn configurations(arguments: &CompareArguments) -> Result<Vec<Configuration>
     if arguments.has_search() && rates(arguments).len() > 1 {
         return Err(Error::Usage("--p99-goal searches for the rate, so give no rate".into()));
     }
+    let logins = logins_of_brokers(arguments);
+    if logins.is_some_and(|files| files.split(',').count() != varied_brokers(arguments).count()) {
+        let text = "--vary command-config: give one file for each broker, in their order. \
+                    /dev/null stands for a broker without a login";
+        return Err(Error::Usage(text.into()));
+    }
     let mut combinations = vec![Vec::new()];
-    for (key, values) in arguments.vary.iter().filter(|(key, _)| key != "rate") {
+    for (key, values) in dimensions(arguments).into_iter().filter(|(key, _)| *key != "rate") {
         if let Some(value) = repeated(values.split(',')).filter(|_| key != "broker") {
             return Err(Error::Usage(format!("--vary {key}: {value} is given twice")));
         }
         let extend = |before: Vec<_>| {
-            values.split(',').map(move |it| [&before[..], &[(&**key, it)]].concat())
+            values.split(',').enumerate().map(move |(position, value)| {
+                let files = logins.filter(|_| key == "broker");
+                let login = files.and_then(|files| files.split(',').nth(position));
+                let own = [(key, value)].into_iter().chain(login.map(|file| (LOGIN, file)));
+                Vec::from_iter(before.iter().copied().chain(own))
+            })
         };
         combinations = combinations.into_iter().flat_map(extend).collect();
         if combinations.len() > CONFIGURATIONS_MAX {
@@ -220,7 +247,9 @@ fn label(fixed: &[(&str, &str)], varied: &[(&str, &str)]) -> String {
     if varied.is_empty() {
         value_of(fixed, "broker").map_or("ringlog", broker_name).into()
     } else {
-        varied.iter().map(part).collect::<Vec<_>>().join(" ")
+        let names_broker = value_of(varied, "broker").is_some();
+        let telling = varied.iter().filter(|(key, _)| *key != LOGIN || !names_broker);
+        telling.map(part).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -262,7 +291,7 @@ fn configuration(
         warnings = check_running(arguments, &flags)?;
         TargetBroker::Running(target.into())
     } else {
-        let has_file = value_of(&pairs, "command-config").is_some();
+        let has_file = value_of(&pairs, LOGIN).is_some();
         if has_file && options.tls.is_some() && !varied_brokers(arguments).any(is_address) {
             let text = "command-config has no effect: tls decides how started nodes are reached";
             return Err(Error::Usage(text.into()));

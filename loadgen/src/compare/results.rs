@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::spread::MetricSamples;
 use crate::error::Error;
+use crate::measure::conditions::SecondConditions;
 use crate::measure::hdr_log::{self, LoggedHistograms};
 use crate::measure::meter::histogram;
 use crate::measure::settings::{OR, ReportedSettings, any_of};
@@ -23,6 +24,8 @@ pub const FILE: &str = "results.json";
 pub struct TimelinePoint {
     pub messages: u64,
     pub p99_ms: f64,
+    #[serde(flatten)]
+    pub conditions: SecondConditions,
 }
 
 /// One run of one configuration, on all load machines together.
@@ -64,7 +67,7 @@ impl BenchmarkRound {
         settings.set("load machines", reports.len());
         let mut round = BenchmarkRound { reports, settings, failure, ..BenchmarkRound::default() };
         let mut seconds = BTreeMap::new();
-        for LoggedHistograms { report, intervals } in logs {
+        for LoggedHistograms { report, intervals, conditions } in logs {
             for interval in intervals {
                 let add = |to: &mut Histogram<u64>| to.add(&interval.latencies).expect("it grows");
                 add(round.latencies.entry(interval.tag.clone()).or_insert_with(histogram));
@@ -72,23 +75,31 @@ impl BenchmarkRound {
                     && interval.second < report.work.duration.round() as u64
                 {
                     let second = interval.second + (report.began - began).round() as u64;
-                    add(seconds.entry(second).or_insert_with(histogram));
+                    let empty = || (histogram(), SecondConditions::default());
+                    let (latencies, sum) = seconds.entry(second).or_insert_with(empty);
+                    add(latencies);
+                    sum.add(conditions.get(interval.second as usize).copied().unwrap_or_default());
                 }
             }
         }
         // This is Little's law.
         let mean_seconds = round.latencies.get(round.tag()).map_or(0.0, Histogram::mean) / 1e9;
         round.in_flight = round.rate() * mean_seconds;
-        let point = |it: &Histogram<u64>| TimelinePoint {
-            messages: it.len(),
-            p99_ms: milliseconds(it, 0.99),
+        let point = |(latencies, conditions): (Histogram<u64>, _)| TimelinePoint {
+            messages: latencies.len(),
+            p99_ms: milliseconds(&latencies, 0.99),
+            conditions,
         };
-        BenchmarkRound { timeline: seconds.values().map(point).collect(), ..round }
+        BenchmarkRound { timeline: seconds.into_values().map(point).collect(), ..round }
     }
 
     /// Whether Ctrl-C has cut the round short.
-    fn is_interrupted(&self) -> bool {
+    pub fn is_interrupted(&self) -> bool {
         self.reports.iter().any(|report| report.stopped)
+    }
+
+    fn warns_of(&self, warning: &String) -> bool {
+        self.reports.iter().any(|report| report.warnings.contains(warning))
     }
 
     /// The tag of the round's main latency.
@@ -145,6 +156,9 @@ pub struct ResultRow {
     pub settings: ReportedSettings,
     pub warnings: BTreeSet<String>,
     pub failure: Option<String>,
+    /// How many disturbed rounds were replaced.
+    #[serde(default)]
+    pub replaced: usize,
 }
 
 impl ResultRow {
@@ -153,9 +167,8 @@ impl ResultRow {
         if !self.rounds.is_empty() && round.is_interrupted() {
             return;
         }
-        if let Some(dropped) = self.rounds.pop_if(|it| it.is_interrupted()) {
-            self.warnings
-                .retain(|text| dropped.reports.iter().all(|it| !it.warnings.contains(text)));
+        if self.rounds.last().is_some_and(BenchmarkRound::is_interrupted) {
+            self.remove(self.rounds.len() - 1);
         }
         self.warnings.extend(round.reports.iter().flat_map(|report| report.warnings.clone()));
         let first = &round.reports[0];
@@ -175,6 +188,15 @@ impl ResultRow {
         self.failure = self.failure.take().or(round.failure.clone());
         self.rounds.push(round);
         self.merge_settings();
+    }
+
+    /// Takes a round away, with the warnings that no other round has.
+    pub fn remove(&mut self, position: usize) -> BenchmarkRound {
+        let removed = self.rounds.remove(position);
+        let kept = &self.rounds;
+        self.warnings.retain(|it| !removed.warns_of(it) || kept.iter().any(|own| own.warns_of(it)));
+        self.merge_settings();
+        removed
     }
 
     fn merge_settings(&mut self) {

@@ -13,6 +13,9 @@ pub const ROUNDS_MIN: usize = 5;
 /// [`ROUNDS_MIN`] rounds. That finds twice the p99 even if every fifth round is an outlier.
 pub const TIME_FACTOR_MAX: u32 = 6;
 
+/// How sure an interval is, for the reader of a report. A test checks it on generated rounds.
+pub const CERTAINTY: &str = "An interval contains the true ratio in at least 9 of 10 comparisons.";
+
 /// The standard deviations by which the ranks of [`ROUNDS_MIN`] rounds must differ from chance.
 const DEVIATIONS_MIN: f64 = 2.5;
 /// A comparison looks at the ranks after each further round, and each look could be wrong. So the
@@ -169,10 +172,20 @@ mod tests {
         assert_eq!(interval(&[20.0, 200.0, 200.0, 200.0, 200.0], &[400.0; 5]), exactly(2.0));
     }
 
-    /// The share of 1,000 comparisons that end with the `wanted` finding, if the true ratio is
-    /// `factor`. Each adds rounds as the default does. The rounds have this relative `noise`, and
-    /// the share `outliers` of them is 10 times as high.
+    /// The share of 1,000 comparisons that end with the `wanted` finding.
     fn share(noise: f64, outliers: f64, factor: f64, wanted: RatioFinding) -> f64 {
+        share_of(noise, outliers, factor, |interval| interval.finding(LEVEL_MAX) == wanted)
+    }
+
+    /// The share of 1,000 comparisons whose last interval `counts`, if the true ratio is `factor`.
+    /// Each adds rounds as the default does. The rounds have this relative `noise`, and the share
+    /// `outliers` of them is 10 times as high.
+    fn share_of(
+        noise: f64,
+        outliers: f64,
+        factor: f64,
+        counts: impl Fn(RatioInterval) -> bool,
+    ) -> f64 {
         let mut random = fastrand::Rng::with_seed(1);
         let mut value = |factor: f64| {
             let normal = (0..12).map(|_| random.f64()).sum::<f64>() - 6.0;
@@ -188,9 +201,9 @@ mod tests {
                 base.push(value(1.0));
                 own.push(value(factor));
             }
-            found += u32::from(judge(&base, &own) == Some(wanted));
+            found += u32::from(interval(&base, &own).is_some_and(&counts));
         }
-        println!("noise {noise}, outliers {outliers}, factor {factor}: {found} are {wanted:?}");
+        println!("noise {noise}, outliers {outliers}, factor {factor}: {found}");
         f64::from(found) / 1000.0
     }
 
@@ -204,6 +217,17 @@ mod tests {
         for (noise, outliers) in [(0.03, 0.0), (0.1, 0.1), (0.3, 0.0), (0.05, 0.2), (0.15, 0.3)] {
             assert!(share(noise, outliers, 1.0, Higher) < 0.03);
             assert!(share(noise, outliers, LEVEL_MAX, Level) < 0.03);
+        }
+    }
+
+    #[test]
+    #[ignore = "takes seconds"]
+    fn an_interval_is_as_sure_as_the_report_says() {
+        for (noise, outliers) in [(0.03, 0.0), (0.3, 0.0), (0.15, 0.2)] {
+            for factor in [1.0, 1.1, 1.5, 2.0, 10.0] {
+                let is_right = |it: RatioInterval| (it.low..=it.high).contains(&factor);
+                assert!(share_of(noise, outliers, factor, is_right) >= 0.9);
+            }
         }
     }
 

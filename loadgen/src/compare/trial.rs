@@ -64,7 +64,7 @@ fn try_out(
         };
         let mut settings = read_back(&run, nodes.as_ref())?;
         // Nothing is read back about a login, so its file stands for it.
-        settings.0.extend(configuration.varied.iter().find(|it| it.0 == "command-config").cloned());
+        settings.0.extend(configuration.varied.iter().find(|it| it.0 == plan::LOGIN).cloned());
         all.push(settings);
     }
     for (key, value) in arguments.with.iter().chain(&configuration.varied) {

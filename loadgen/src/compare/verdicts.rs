@@ -1,9 +1,9 @@
 //! The short tables with which a comparison's report begins. Each sets one configuration against
-//! the first, in the main figures and in every figure in which it is worse.
+//! the first, in the main figures, the p99.9, the CPU time and every figure in which it is worse.
 
 use serde::Serialize;
 
-use super::metrics::{BROKER_CPU, ComparisonVerdict, METRICS, TableCell, cell, main_metrics};
+use super::metrics::{BROKER_CPU, ComparisonVerdict, METRICS, P999, TableCell, cell, main_metrics};
 use super::results::{BenchmarkCase, ComparisonResults, ResultRow, title};
 use crate::report::table;
 
@@ -18,6 +18,8 @@ pub struct VerdictTable {
 struct VerdictLine {
     /// The figure, both medians, their ratio, and the verdict in words.
     cells: [String; 5],
+    /// The interval of the ratio. It is empty with too few rounds.
+    interval: String,
     verdict: ComparisonVerdict,
 }
 
@@ -36,16 +38,15 @@ fn table_of(case: &BenchmarkCase, row: &ResultRow) -> VerdictTable {
     let mut lines = Vec::new();
     for metric in &METRICS {
         let TableCell { median, ratio, interval, verdict, .. } = cell(case, row, metric);
-        let mut main = main_metrics(case).iter().chain([&BROKER_CPU]);
+        let mut main = main_metrics(case).iter().chain([&P999, &BROKER_CPU]);
         let is_shown =
             main.any(|main| main.name == metric.name) || verdict == ComparisonVerdict::Worse;
         if !is_shown || ratio.is_empty() {
             continue;
         }
-        let ratio = if interval.is_empty() { ratio } else { format!("{ratio} ({interval})") };
         let base = cell(case, first, metric).median;
         let cells = [metric.heading(), base, median, ratio, words(verdict).into()];
-        lines.push(VerdictLine { cells, verdict });
+        lines.push(VerdictLine { cells, interval, verdict });
     }
     let title = title(&case.workload, case.rate);
     let subject = format!("{} is", row.label);
@@ -64,7 +65,12 @@ pub fn text(results: &ComparisonResults) -> String {
     let mut text = String::new();
     for VerdictTable { header, lines } in results.cases.iter().flat_map(tables) {
         let mut table = table(header);
-        table.add_rows(lines.into_iter().map(|line| line.cells));
+        for VerdictLine { mut cells, interval, .. } in lines {
+            if !interval.is_empty() {
+                cells[3] += &format!(" ({interval})");
+            }
+            table.add_row(cells);
+        }
         text += &format!("{table}\n\n");
     }
     text

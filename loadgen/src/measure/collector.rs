@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use super::conditions::SecondConditions;
 use super::hdr_log::HdrLog;
 use super::live::LiveDisplay;
 use super::meter::{IntervalStats, TrafficMeter, nanos};
@@ -43,6 +44,10 @@ pub struct IntervalCollector<'a> {
     pub measured: IntervalStats,
     /// In a search, the sum of the current window, or of the one that has missed the goal.
     window: IntervalStats,
+    /// The messages that were written before the run, for its groups to read.
+    pub backlog: u64,
+    /// Each measured second, if there is a log.
+    pub conditions: Vec<SecondConditions>,
 }
 
 impl<'a> IntervalCollector<'a> {
@@ -58,7 +63,19 @@ impl<'a> IntervalCollector<'a> {
             warm_up: IntervalStats::default(),
             measured: IntervalStats::default(),
             window: IntervalStats::default(),
+            backlog: 0,
+            conditions: Vec::new(),
         }
+    }
+
+    /// The messages that a group has yet to read, if the run has both producers and groups.
+    fn lag(&self) -> Option<u64> {
+        let IntervalCollector { warm_up, measured, options, .. } = self;
+        let written = self.backlog + warm_up.produce.messages + measured.produce.messages;
+        let read = warm_up.fetch.messages + measured.fetch.messages;
+        let read = read.checked_div(options.consuming.groups as u64)?;
+        // A consumer can be faster than the acknowledgement.
+        options.has_producers().then(|| written.saturating_sub(read))
     }
 
     /// The length of a window in seconds, if this is a run of a search.
@@ -113,10 +130,13 @@ impl<'a> IntervalCollector<'a> {
                 (true, _) => vec![("produce", &second.produce), ("end-to-end", &second.end_to_end)],
                 (false, _) => vec![("fetch", &second.fetch)],
             };
+            let lag = self.lag();
             if let (Some(log), Ok(number)) = (&mut self.log, u64::try_from(number)) {
                 for (tag, meter) in &meters {
                     log.write(tag, number, &meter.latencies);
                 }
+                let errors = Some(second.errors);
+                self.conditions.push(SecondConditions { errors, lag, broker_cores: None });
             }
             if let Some(live) = self.live.as_mut().filter(|_| slowest < i64::MAX) {
                 live.show(number, &meters, second.errors);

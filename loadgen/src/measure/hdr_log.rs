@@ -1,11 +1,12 @@
 //! Writes and reads HdrHistogram's standard interval log, with one line per second for each kind of
 //! latency. HistogramLogAnalyzer, hdr-plot and the HdrHistogram libraries can read it too. The last
-//! line is a comment with the run's report.
+//! two lines are comments, with the conditions of each second and with the run's report.
 //!
 //! ```text
 //! #[Histogram log format version 1.3]
 //! "StartTimestamp","Interval_Length","Interval_Max","Interval_Compressed_Histogram"
 //! Tag=produce,0.000,1.000,12.345,HISTFAAA...        start s, length s, max ms, histogram of ns
+//! #Seconds: [{"errors":0,"lag":12,"broker_cores":0.31},...]
 //! #Report: {"workload":"sticky",...}
 //! ```
 
@@ -18,11 +19,13 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use hdrhistogram::serialization::{Deserializer, Serializer, V2DeflateSerializer};
 
+use super::conditions::SecondConditions;
 use crate::error::Error;
 use crate::report::RunReport;
 
 const HEAD: &str = "#[Histogram log format version 1.3]\n\
     \"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n";
+const SECONDS_PREFIX: &str = "#Seconds: ";
 const REPORT_PREFIX: &str = "#Report: ";
 
 /// A histogram in HdrHistogram's compressed form, as Base64.
@@ -61,6 +64,11 @@ impl HdrLog {
         self.append(&format!("Tag={tag},{second}.000,1.000,{max_ms:.3},{text}\n"));
     }
 
+    /// Appends the conditions of all seconds.
+    pub fn write_conditions(&mut self, seconds: &[SecondConditions]) {
+        self.append(&format!("{SECONDS_PREFIX}{}\n", serde_json::json!(seconds)));
+    }
+
     /// Ends the log with the report, and returns the first failure.
     pub fn finish(mut self, report: &RunReport) -> Result<(), Error> {
         self.append(&format!("{REPORT_PREFIX}{}\n", report.json()));
@@ -94,6 +102,8 @@ pub struct LoggedHistograms {
     pub report: RunReport,
     /// The seconds, in order.
     pub intervals: Vec<HistogramInterval>,
+    /// The conditions of each second. A log of version 0.6.0 has none.
+    pub conditions: Vec<SecondConditions>,
 }
 
 /// Reads the log at `path`.
@@ -109,8 +119,12 @@ pub fn read(path: &Path) -> Result<LoggedHistograms, Error> {
     let report = text.lines().last().and_then(|line| line.strip_prefix(REPORT_PREFIX));
     let report = report.and_then(|json| serde_json::from_str(json).ok());
     let incomplete = || failed(io::Error::other("it is not a complete log of --hdr-log"));
-    let mut logged =
-        LoggedHistograms { report: report.ok_or_else(incomplete)?, intervals: Vec::new() };
+    let conditions = text.lines().find_map(|line| line.strip_prefix(SECONDS_PREFIX));
+    let mut logged = LoggedHistograms {
+        report: report.ok_or_else(incomplete)?,
+        intervals: Vec::new(),
+        conditions: serde_json::from_str(conditions.unwrap_or("[]")).map_err(|_| incomplete())?,
+    };
     for (entry, number) in IntervalLogIterator::new(text.as_bytes()).zip(1..) {
         let damaged = || failed(io::Error::other(format!("entry {number} is damaged")));
         let LogEntry::Interval(line) = entry.map_err(|_| damaged())? else { continue };

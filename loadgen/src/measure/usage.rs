@@ -57,22 +57,21 @@ impl ResourceUsage {
 pub(crate) struct UsageProbe {
     processes: BTreeSet<PathBuf>,
     devices: BTreeMap<u64, BlockDevice>,
-    /// Whether the brokers are Ringlog nodes whose processes were not found.
-    pub needs_metrics: bool,
     metrics: Option<MetricsEndpoints>,
+    /// Why the metrics of Ringlog nodes whose processes were not found cannot be read.
+    pub metrics_failure: Option<String>,
 }
 
 impl UsageProbe {
     /// Looks for the owners of the cluster's `directories`, and otherwise for their metrics.
-    pub fn find(cluster: &Cluster, directories: &[LogDirectory], metrics_port: u16) -> UsageProbe {
+    pub fn find(cluster: &Cluster, directories: &[LogDirectory], port: Option<u16>) -> UsageProbe {
         if let Some(probe) = UsageProbe::local(directories).filter(|it| !it.processes.is_empty()) {
             return probe;
-        } else if !cluster.is_ringlog() {
-            return UsageProbe::default();
         }
-        let addresses = cluster.view().addresses.advertised().clone();
-        let metrics = MetricsEndpoints::find(&addresses, metrics_port);
-        UsageProbe { needs_metrics: true, metrics, ..UsageProbe::default() }
+        match MetricsEndpoints::find(cluster, port) {
+            Ok(metrics) => UsageProbe { metrics, ..UsageProbe::default() },
+            Err(why) => UsageProbe { metrics_failure: Some(why), ..UsageProbe::default() },
+        }
     }
 
     fn local(directories: &[LogDirectory]) -> Option<UsageProbe> {
@@ -105,9 +104,9 @@ impl UsageProbe {
         }
     }
 
-    /// Whether the metrics turn out to be those of a cluster that does not have this topic.
-    pub fn has_foreign_metrics(&self, topic: &str) -> bool {
-        self.metrics.as_ref().is_some_and(|metrics| !metrics.knows_topic(topic))
+    /// Whether a reading makes work for the brokers.
+    pub fn asks_brokers(&self) -> bool {
+        self.metrics.is_some()
     }
 
     /// Whether the brokers' directories are known to be on one device.

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use ringlog_wire::api::{
     self, add_partitions_to_txn as add, api_versions, create_topics, delete_groups, delete_topics,
-    describe_configs, describe_log_dirs, end_txn, fetch, find_coordinator, init_producer_id,
-    list_offsets, metadata, offset_commit, produce, sasl_authenticate, sasl_handshake,
+    describe_cluster, describe_configs, describe_log_dirs, end_txn, fetch, find_coordinator,
+    init_producer_id, list_offsets, metadata, offset_commit, produce, sasl_authenticate,
+    sasl_handshake,
 };
 use ringlog_wire::batch::{self, Batch, Codecs, TransactionEnd};
 use ringlog_wire::header::{self, RequestHeader};
@@ -42,8 +43,8 @@ pub struct State {
     /// How long each message takes. All messages wait in one queue, until `busy_until`.
     pub service_time: Duration,
     busy_until: Option<Instant>,
-    /// Whether the brokers have a setting of Ringlog.
-    pub is_ringlog: bool,
+    /// The `--http-listen` that the brokers name, as Ringlog does.
+    pub http_address: String,
     /// When no Produce or Fetch is served, counted from the first Produce request.
     pub pause: Range<Duration>,
     /// The errors for the next batches, and those for the next commits of transactions.
@@ -276,6 +277,7 @@ fn respond(node: &Broker, api: &api::Api, version: i16, body: &[u8], out: &mut V
         delete_topics => delete,
         offset_commit => commit,
         delete_groups => delete_group,
+        describe_cluster => cluster,
         describe_configs => settings,
         describe_log_dirs => directories,
         sasl_handshake => handshake,
@@ -334,10 +336,18 @@ fn directories(
     describe_log_dirs::DescribeLogDirsResponse { results: vec![result], ..Default::default() }
 }
 
+fn cluster(node: &Broker, _: i16, _: describe_cluster::DescribeClusterRequest) -> impl Message {
+    describe_cluster::DescribeClusterResponse {
+        cluster_id: "own".into(),
+        http_address: node.state().http_address.clone(),
+        ..Default::default()
+    }
+}
+
 /// The topic has one setting, which nothing changes.
-fn settings(node: &Broker, _: i16, _: describe_configs::DescribeConfigsRequest) -> impl Message {
+fn settings(_: &Broker, _: i16, _: describe_configs::DescribeConfigsRequest) -> impl Message {
     let configs = vec![describe_configs::DescribeConfigsResourceResult {
-        name: if node.state().is_ringlog { "ringlog.durability" } else { "flush.ms" }.into(),
+        name: "flush.ms".into(),
         value: Some("7".into()),
         ..Default::default()
     }];

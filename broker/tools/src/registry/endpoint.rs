@@ -4,20 +4,20 @@
 //! named. It crosses a network unencrypted only if it does so on its way to the broker too. No
 //! message quotes a password.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
-use aws_lc_rs::digest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
+use ringlog_client::http::{CLUSTER_ID_PATH, HttpPort, agent, system_tls};
 use ringlog_client::{
     BootstrapServers, BrokerClient, Error, ErrorKind, Result, SecurityConfig, check,
 };
 use ringlog_config::web;
 use ringlog_registry::MEDIA_TYPE;
 use ringlog_shard::tls::ClientTls;
-use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
+use ringlog_wire::api::describe_cluster::{self, DescribeClusterResponse};
 use ringlog_wire::sasl::Secret;
 use serde::Deserialize;
 use serde_json::Value;
@@ -25,19 +25,10 @@ use ureq::Agent;
 use ureq::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use ureq::http::{Method, Request};
 
-use super::{refusal, tls};
+use super::refusal;
 
-/// The path at which a broker's HTTP port says to which cluster it belongs.
-pub const CLUSTER_ID_PATH: &str = "/cluster-id";
 /// The longest answer in bytes. The built-in registry sends no longer one.
 const RESPONSE_BYTES_MAX: u64 = 32 << 20;
-
-/// What [`CLUSTER_ID_PATH`] tells a stranger. A client that knows the id can recognise its cluster
-/// by this before it sends a password, and nobody else learns the id.
-pub fn cluster_fingerprint(cluster_id: &str) -> String {
-    let digest = digest::digest(&digest::SHA256, cluster_id.as_bytes());
-    format!("sha256:{}", STANDARD.encode(digest))
-}
 
 pub(super) struct RegistryEndpoint {
     /// The address, without a login and without a slash at its end.
@@ -66,7 +57,7 @@ impl RegistryEndpoint {
         Ok(RegistryEndpoint {
             url: format!("{scheme}://{}", place.trim_end_matches('/')),
             authorization: (!login.is_empty()).then(|| format!("Basic {login}").into()),
-            agent: tls::agent(tls.into_iter().chain(tls::of_system(scheme)).collect(), timeout),
+            agent: agent(tls.into_iter().chain(system_tls(scheme)).collect(), timeout),
         })
     }
 
@@ -76,26 +67,21 @@ impl RegistryEndpoint {
     /// No registry of this cluster can be reached, or the login would be exposed without TLS.
     pub fn find(brokers: &BootstrapServers) -> Result<RegistryEndpoint> {
         let mut client = BrokerClient::connect(brokers)?;
-        let request = DescribeClusterRequest { include_http: true, ..Default::default() };
-        let cluster: DescribeClusterResponse = client.call(&describe_cluster::API, &request)?;
+        let cluster: DescribeClusterResponse =
+            client.call(&describe_cluster::API, &HttpPort::request())?;
         check(cluster.error_code, &cluster.error_message)?;
         let broker = client.address();
-        let Ok(bound) = cluster.http_address.parse::<SocketAddr>() else {
+        let Some(port) = HttpPort::of(broker, cluster) else {
             return Err(needs_address(&format!("the broker {broker} serves no schema registry")));
         };
 
         let security = brokers.security();
-        let host = broker.rsplit_once(':').map_or(broker, |(host, _)| host);
-        let scheme = if cluster.http_has_tls { "https" } else { "http" };
-        let url = format!("{scheme}://{host}:{}", bound.port());
-        let trusted = Vec::from_iter(security.tls.clone().or_else(|| tls::of_system(scheme)));
-        let agent = tls::agent(trusted, brokers.timeout());
+        let HttpPort { host, bound, .. } = &port;
+        let url = port.url();
+        let agent = port.agent(&security, brokers.timeout());
         let anonymous = RegistryEndpoint { url: url.clone(), authorization: None, agent };
-
-        // Behind a tunnel or a container's mapped ports, this port may be that of something else.
         match anonymous.send(&Method::GET, CLUSTER_ID_PATH, None) {
-            Ok(id) if id.trim() == cluster.cluster_id => {}
-            Ok(told) if told.trim() == cluster_fingerprint(&cluster.cluster_id) => {}
+            Ok(answer) if port.is_own(&answer) => {}
             Ok(_) => return Err(needs_address(&format!("{url} belongs to another cluster"))),
             Err(error) if bound.ip().is_loopback() && !is_local(host) => {
                 let advice = format!("change the broker's --http-listen {bound}, which is local");
@@ -106,7 +92,7 @@ impl RegistryEndpoint {
                 return Err(needs_address(&why));
             }
         }
-        if !cluster.http_has_tls && would_expose_login(&security, host) {
+        if !port.has_tls && would_expose_login(&security, host) {
             let why = format!("{url} has no TLS, so it does not get the login of --command-config");
             return Err(needs_address(&why));
         }

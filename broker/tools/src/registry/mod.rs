@@ -5,7 +5,6 @@
 
 mod endpoint;
 mod rest;
-mod tls;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +19,6 @@ use ringlog_schemas::{SchemaName, SchemaSource, SourceError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub use self::endpoint::{CLUSTER_ID_PATH, cluster_fingerprint};
 pub use self::rest::RestClient;
 
 /// How long a message waits for its schema. A decoder remembers a failure for longer than this.

@@ -14,13 +14,13 @@ use ureq::unversioned::transport::{
 use ureq::{Agent, Error};
 
 /// The settings that trust the system's authorities, if it has any and the scheme needs them.
-pub(super) fn of_system(scheme: &str) -> Option<ClientTls> {
+pub fn system_tls(scheme: &str) -> Option<ClientTls> {
     if scheme == "http" { None } else { ClientTls::from_settings(&|_| None).ok() }
 }
 
 /// A client that accepts a server if one of `trusted` does. It uses no proxy, and follows no
 /// redirect. `timeout` limits each whole request.
-pub(super) fn agent(trusted: Vec<ClientTls>, timeout: Duration) -> Agent {
+pub fn agent(trusted: Vec<ClientTls>, timeout: Duration) -> Agent {
     let config = Agent::config_builder()
         .proxy(None)
         .max_redirects(0)
