@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use ringlog_metadata::access::STANDARD_AUTHORIZER;
+use ringlog_metadata::broker_config::MAINTENANCE;
 use ringlog_metadata::cluster::balance;
-use ringlog_metadata::cluster::maintenance::MAINTENANCE;
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::{access, broker_config, defaults, group_config, mistaken_names, no_effect};
 

@@ -79,6 +79,8 @@ pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 /// The default of the cluster in which the schema registry keeps the highest id that it has given
 /// out, so that the id survives the topic `_schemas`.
 pub const HIGHEST_SCHEMA_ID: &str = "ringlog.registry.highest.id";
+/// The setting of one broker that puts it into maintenance. Only the metadata log can have it.
+pub const MAINTENANCE: &str = "ringlog.maintenance";
 
 /// The settings that have an effect only on a controller of a cluster.
 pub const OF_CONTROLLERS: [&str; 7] = [
@@ -408,7 +410,7 @@ fn is_per_listener(name: &str) -> bool {
 
 /// Security, directories and most of a listener's settings belong to one broker.
 fn is_per_broker(name: &str) -> bool {
-    if name == crate::cluster::maintenance::MAINTENANCE {
+    if name == MAINTENANCE {
         return true;
     }
     let prefixes = ["cordoned.", "principal.", "sasl.", "ssl."];

@@ -47,6 +47,10 @@ const OWN: &[&str] = &[
     "include_http",
     "http_address",
     "http_has_tls",
+    "include_growth",
+    "producer_bytes",
+    "growth",
+    "lacks_controller",
 ];
 
 fn check<Ours, Theirs>(version: i16)
@@ -227,11 +231,30 @@ fn describe_log_dirs_agrees() {
         it.shards.clear();
         it.unreachable_brokers.clear();
         it.reached_brokers.clear();
+        for result in &mut it.results {
+            result.producer_bytes = -1;
+            let partitions = result.topics.iter_mut().flat_map(|it| &mut it.partitions);
+            partitions.for_each(|it| it.growth = Default::default());
+        }
     };
     // The oracle's schemas end at 4; version 5 is in `golden`.
     for version in 1..=4 {
-        check::<describe_log_dirs::DescribeLogDirsRequest, theirs::DescribeLogDirsRequest>(version);
+        check_with::<describe_log_dirs::DescribeLogDirsRequest, theirs::DescribeLogDirsRequest>(
+            version,
+            |it| it.include_growth = false,
+        );
         check_with::<_, theirs::DescribeLogDirsResponse>(version, without_own_fields);
+    }
+}
+
+#[test]
+fn metadata_agrees() {
+    use metadata::*;
+    for version in API.versions() {
+        check::<MetadataRequest, theirs::MetadataRequest>(version);
+        check_with::<MetadataResponse, theirs::MetadataResponse>(version, |it| {
+            it.lacks_controller = false;
+        });
     }
 }
 
@@ -267,7 +290,6 @@ apis! {
     assign_replicas_to_dirs_agrees: assign_replicas_to_dirs
         AssignReplicasToDirsRequest AssignReplicasToDirsResponse
         assign_replicas_to_dirs::API.versions();
-    metadata_agrees: metadata MetadataRequest MetadataResponse metadata::API.versions();
     create_topics_agrees: create_topics CreateTopicsRequest CreateTopicsResponse
         create_topics::API.versions();
     delete_topics_agrees: delete_topics DeleteTopicsRequest DeleteTopicsResponse

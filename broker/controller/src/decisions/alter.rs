@@ -9,9 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt::Display;
 
+use ringlog_metadata::broker_config::MAINTENANCE;
 use ringlog_metadata::cluster::balance;
 use ringlog_metadata::cluster::directories::CORDONED;
-use ringlog_metadata::cluster::maintenance::MAINTENANCE;
 use ringlog_metadata::config_value::{list_items, retired, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;

@@ -138,8 +138,8 @@ fn the_tables_of_broker_settings_are_sound() {
             assert_eq!(broker_config::check_one(setting.name, default), Ok(()));
         }
     }
-    // Eight of the settings exist only in Ringlog, and two belong to Kafka's authorizer.
-    let all = broker_config::SETTINGS.len() - 10 + unused_config::SETTINGS.len();
+    // Nine of the settings exist only in Ringlog, and two belong to Kafka's authorizer.
+    let all = broker_config::SETTINGS.len() - 11 + unused_config::SETTINGS.len();
     assert_eq!(all, KAFKA_SETTINGS);
 }
 

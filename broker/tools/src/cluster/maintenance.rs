@@ -7,7 +7,7 @@ use ringlog_client::view::{ClusterView, PartitionInfo};
 use ringlog_client::{
     Admin, BootstrapServers, BrokerClient, ConfigScope, Error, Result, check, counted,
 };
-use ringlog_metadata::cluster::maintenance::MAINTENANCE;
+use ringlog_metadata::broker_config::MAINTENANCE;
 use ringlog_wire::api::elect_leaders::{
     self, ElectLeadersRequest, ElectLeadersResponse, TopicPartitions,
 };

@@ -1,7 +1,7 @@
 //! The controller carries out an operator's plans, and those for a new broker or a full disk.
 
+use ringlog_metadata::broker_config::MAINTENANCE;
 use ringlog_metadata::cluster::balance::{self, BalancingTask};
-use ringlog_metadata::cluster::maintenance::MAINTENANCE;
 use ringlog_metadata::cluster::throttle::{self, ThrottleSide};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage, UnreachedBroker};
@@ -422,7 +422,7 @@ fn a_chosen_move_changes_its_partition_and_no_other() {
     let mut cluster = joined(3, 0);
     let topic = cluster.topic_name();
     let mut expected = cluster.assignments();
-    for to in [vec![4, 1, 2], vec![2, 4, 1], vec![3]] {
+    for to in [vec![4, 1, 2], vec![2, 4, 1], vec![3, 1]] {
         let ids = Vec::from_iter(to.iter().map(i32::to_string)).join(",");
         cluster.carry_out(&format!("move {topic} 5 to {ids}"));
         assert_eq!(cluster.partitions().nth(5).unwrap().1.leader, to[0]);
