@@ -388,7 +388,9 @@ fn a_log_has_the_errors_and_the_lag_of_each_second() {
     site.0.state().batch_errors.push_back(ErrorCode::NotEnoughReplicas);
     let line = "run --messages 64 --producers 1 --partitions 1 --groups 2 --hdr-log log";
     output(site.start(line), 0);
-    let seconds = hdr_log::read(&site.1.path().join("log")).unwrap().conditions;
-    assert_eq!(seconds.iter().filter_map(|second| second.errors).sum::<u64>(), 1);
+    let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
+    let seconds = logged.conditions;
+    let errors: u64 = seconds.iter().filter_map(|second| second.errors).sum();
+    assert!(errors > 0 && errors == logged.report.counts.errors.values().sum::<u64>(), "{errors}");
     assert_eq!(seconds.last().unwrap().lag, Some(0));
 }

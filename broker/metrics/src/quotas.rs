@@ -11,8 +11,7 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::quota::QuotaType;
 
 use crate::activity::ByClient;
-use crate::report::OTHER;
-use crate::text::{MetricKind, PrometheusText};
+use crate::text::{MetricKind, OTHER, PrometheusText};
 
 /// The quotas that a broker enforces on requests. Their numbers are the indexes of [`QuotaUsage`].
 pub const METERED: [QuotaType; 3] = [QuotaType::Produce, QuotaType::Fetch, QuotaType::Request];

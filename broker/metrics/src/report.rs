@@ -19,16 +19,13 @@ use crate::refusals::ResponsibleParty;
 use crate::resources::ExhaustedResource;
 use crate::snapshot::{PartitionMetrics, ShardMetrics, shortages};
 use crate::status::{ControllerStatus, HealthFindings, ProcessStatus};
-use crate::text::{MetricKind, PrometheusText, Row, SeriesNames};
+use crate::text::{MetricKind, OTHER, PrometheusText, Row, SeriesNames};
 
 /// The most topics that get their own series, in order of name. The remaining topics are summed
 /// under [`OTHER`].
 pub const TOPICS_MAX: usize = 10_000;
 /// The most partitions that get their own series, in order of topic and index.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// The topic label for the sum of all topics beyond [`TOPICS_MAX`]. It is not a valid topic name,
-/// so it cannot collide.
-pub const OTHER: &str = "(other)";
 
 /// The process-wide values that the page shows in addition to the shards' metrics.
 #[derive(Clone, Debug)]

@@ -7,6 +7,9 @@ use std::fmt::{Display, Write};
 
 use crate::Histogram;
 
+/// The label for the sum of all topics or clients beyond a limit. It is not a valid topic name.
+pub const OTHER: &str = "(other)";
+
 /// The type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {

@@ -44,7 +44,7 @@ for (const name of ['steady', 'keyed', 'full-load']) {
     for (const [width, height] of [[390, 844], [1280, 720]]) {
       const page = await open(t, folder, { width, height });
       await page.screenshot({ path: join(OUTPUT, `comparison-${name}-${width}.png`) });
-      const verdicts = page.locator('.lead table', { hasText: 'p99.9' }).first();
+      const verdicts = page.locator('.verdicts', { hasText: 'p99.9' }).first();
       const box = await verdicts.boundingBox();
       assert.ok(box.x + box.width <= width && box.y + box.height <= height, JSON.stringify(box));
       assert.match(await verdicts.innerText(), /better|worse|level/);

@@ -182,7 +182,7 @@ function drawCurve(parent, { name, curves, highest }) {
 }
 
 function drawHighestRates(parent, highest) {
-  const table = add(parent, 'table');
+  const table = add(parent, 'table', { className: 'verdicts' });
   const head = add(table, 'tr');
   for (const textContent of ['messages a second', `with p99 ≤ ${time(highest[0].goal)}`, 'without a goal']) {
     add(head, 'th', { textContent, scope: 'col' });
@@ -195,9 +195,10 @@ function drawHighestRates(parent, highest) {
 }
 
 function drawVerdicts(parent, { header, lines }) {
-  const table = add(parent, 'table');
+  const table = add(parent, 'table', { className: 'verdicts' });
   const head = add(table, 'tr');
-  for (const textContent of header) add(head, 'th', { textContent, scope: 'col' });
+  // On a narrow screen, a label such as durability=synced may break after its key.
+  for (const text of header) add(head, 'th', { textContent: text.replaceAll('=', '=\u200b'), scope: 'col' });
   for (const { cells: [figure, ...values], interval, verdict } of lines) {
     const line = add(table, 'tr');
     add(line, 'th', { textContent: figure, scope: 'row' });

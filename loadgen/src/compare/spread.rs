@@ -14,7 +14,7 @@ pub const ROUNDS_MIN: usize = 5;
 pub const TIME_FACTOR_MAX: u32 = 6;
 
 /// How sure an interval is, for the reader of a report. A test checks it on generated rounds.
-pub const CERTAINTY: &str = "An interval contains the true ratio in at least 9 of 10 comparisons.";
+pub const CERTAINTY: &str = "An interval contains the true ratio in at least 19 of 20 comparisons.";
 
 /// The standard deviations by which the ranks of [`ROUNDS_MIN`] rounds must differ from chance.
 const DEVIATIONS_MIN: f64 = 2.5;
@@ -226,7 +226,7 @@ mod tests {
         for (noise, outliers) in [(0.03, 0.0), (0.3, 0.0), (0.15, 0.2)] {
             for factor in [1.0, 1.1, 1.5, 2.0, 10.0] {
                 let is_right = |it: RatioInterval| (it.low..=it.high).contains(&factor);
-                assert!(share_of(noise, outliers, factor, is_right) >= 0.9);
+                assert!(share_of(noise, outliers, factor, is_right) >= 0.95);
             }
         }
     }
