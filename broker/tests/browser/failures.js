@@ -51,7 +51,7 @@ const isLoading = async (page) =>
 const LASTING = {
   topics: /orders\s+Healthy\s+3\s+1\s+33\s/,
   'topics/orders/messages': /33 messages, the newest first/,
-  'topics/orders/partitions': /Offsets\s+33\b/,
+  'topics/orders/partitions': /Offsets\s+33\D/,
   'topics/orders/consumers': /(Empty\s+classic\s+0\s+33[^]*){3}/,
   'topics/orders/settings': /retention\.ms/,
   groups: /(orders\s+0\s+33[^]*){3}/,
@@ -63,7 +63,7 @@ const LASTING = {
   schemas: /No schemas to show/,
   mirrors: /mirrors no other/,
   access: /Users/,
-  'cluster/1': /log\.retention/,
+  'cluster/1': /advertised\.listeners/,
 };
 const CHANGING = {
   overview: /Everything works|3 of 3/,
