@@ -140,3 +140,47 @@ fn an_open_transaction_does_not_hide_the_records_behind_it() {
     new.feed("produce orders", b"d\n");
     assert_differs(&new, "a transaction is open here at offset 3");
 }
+
+#[test]
+fn a_source_with_other_partitions_or_another_topic_differs() {
+    let (_source, old) = start_source();
+    let (_target, new) = start();
+    create(&new, &old);
+    new.out("mirror promote old --yes");
+    new.fails("mirror check-back old --topics typo", 6, "no topic that matches typo");
+    old.out("topic alter orders --partitions 2");
+    assert_differs(&new, "topic orders has 2 partitions in the source, and 1 here");
+    old.out("topic delete orders");
+    old.out("topic create orders --partitions 1");
+    old.feed("produce orders", b"x\ny\nz\n");
+    assert_differs(&new, "topic orders was deleted and created again in the source");
+    new.out("topic create orders-new --partitions 1");
+    new.fails("mirror check-back old --topics orders-new", 1, "found 1 difference");
+}
+
+#[test]
+fn new_records_are_found_at_lower_offsets_after_the_first_ones_are_deleted() {
+    let (_source, old) = start_source();
+    let (target, new) = start();
+    create(&new, &old);
+    new.out("mirror promote old --yes");
+    let topic = Topic { name: "orders".into(), id: Default::default() };
+    let mut producer = crate::transactions::init(&target, "shop");
+    // With their markers, these have the offsets 3, 5 and 7 here, and 3 to 5 in the source.
+    for value in ["d", "e", "f"] {
+        assert!(producer.produce(&target, 12, &topic, 0, value).is_none());
+        assert!(producer.end(&target, 5, true).is_none());
+    }
+    wait_until("the markers", || {
+        new.json("topic describe orders")[0]["partitions"][0]["end_offset"] == 9
+    });
+    let lines = new.out("consume orders --offset 3 --read-committed --json");
+    old.feed("produce orders --input json", lines.as_bytes());
+    for first_kept in [5, 7, 9] {
+        new.out(&format!("topic delete-records orders --before-offset {first_kept} --yes"));
+        let found = new.json("mirror check-back old");
+        assert_eq!(found["partly_compared"][0], "orders-0", "{found}");
+    }
+    new.feed("produce orders", b"late\n");
+    assert_differs(&new, "lacks in the source the record at offset 9");
+}

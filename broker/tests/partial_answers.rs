@@ -50,6 +50,9 @@ fn answers_say_what_dead_brokers_keep_from_them() {
     assert_eq!((code, open), (8, json!([])));
     assert!(error.contains("transactions that are open there are missing"), "{error}");
 
+    let (code, _, error) = answer(&cli, "cluster replicas");
+    assert!(code == 8 && error.contains("Broker 3 is not running"), "{error}");
+
     // Without a majority, nobody takes broker 2 out of the metadata.
     cluster.kill(2);
     let status = eventually("the lost quorum", || {
@@ -64,6 +67,17 @@ fn answers_say_what_dead_brokers_keep_from_them() {
     eventually("the mark on the metadata", || {
         cli.run("topic list", b"").2.contains("may be out of date").then_some(())
     });
+    for words in ["topic list", "settings list --topic t", "quota list", "user list"] {
+        let (code, _, error) = answer(&cli, words);
+        assert!(code == 8 && error.contains("may be out of date"), "{words}: {error}");
+    }
+    for words in ["group list", "transaction list", "log-level"] {
+        let (code, list, error) = answer(&cli, words);
+        assert!(code == 8 && list.is_array(), "{words}: {error}");
+        assert!(error.contains("Broker 2 has not answered"), "{words}: {error}");
+    }
+    let (code, topics, _) = answer(&cli, "topic describe t --unhealthy");
+    assert!(code == 1 && topics.to_string().contains(r#""health":"unknown""#), "{topics}");
 }
 
 #[test]

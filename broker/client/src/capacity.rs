@@ -14,6 +14,7 @@ use crate::forecast::{DAY_MS, GrowingReplica, Outlook, gain_after, outlook};
 use crate::gaps::GapKind;
 use crate::handle::Admin;
 use crate::losses::{BrokerFacts, ClusterFacts, Loss, PartitionFacts};
+use crate::view::describe_brokers;
 use crate::words::counted;
 
 /// A disk that will be full within this many days gets a warning.
@@ -139,11 +140,7 @@ impl Admin {
     /// No broker answers, or the user lacks Describe on the cluster.
     pub fn capacity(&mut self, status: &ClusterStatus) -> Result<Capacity> {
         let dirs = self.log_dirs(true)?;
-        for fenced in status.brokers.iter().filter(|broker| broker.is_fenced) {
-            let id = fenced.id;
-            let text = format!("Broker {id} is not running, so its disks are not known.");
-            self.gaps.note(GapKind::Disks(id), text);
-        }
+        self.note_stopped(status.brokers.iter().filter(|it| it.is_fenced).map(|it| it.id));
         let mut disks = Vec::new();
         for (broker, dirs) in &dirs {
             disks.extend(dirs.iter().map(|dir| Disk::of(*broker, dir)));
@@ -165,7 +162,11 @@ impl Admin {
                 let request = DescribeLogDirsRequest { topics: None, include_growth: false };
                 LogDirs::from([(id, checked(self.call_at(id, &describe_log_dirs::API, &request))?)])
             }
-            None => self.log_dirs(false)?,
+            None => {
+                let brokers = self.with_any(describe_brokers)?.brokers;
+                self.note_stopped(brokers.iter().filter(|it| it.is_fenced).map(|it| it.broker_id));
+                self.log_dirs(false)?
+            }
         };
         let mut disks = Vec::new();
         let mut replicas = Vec::new();
@@ -187,6 +188,13 @@ impl Admin {
         replicas
             .sort_by_cached_key(|it| (it.broker, it.path.clone(), it.topic.clone(), it.partition));
         Ok((disks, replicas))
+    }
+
+    fn note_stopped(&mut self, brokers: impl Iterator<Item = i32>) {
+        for id in brokers {
+            let text = format!("Broker {id} is not running, so its disks are not known.");
+            self.gaps.note(GapKind::Disks(id), text);
+        }
     }
 
     fn log_dirs(&mut self, include_growth: bool) -> Result<LogDirs> {

@@ -40,6 +40,8 @@ pub enum GapKind {
     Activity(i32),
     /// The disks of this broker are not known.
     Disks(i32),
+    /// The log levels of this broker are not known.
+    Loggers(i32),
     /// The user lacks the right to see a part of the answer.
     Rights,
     /// A search has left messages out.
@@ -77,11 +79,27 @@ impl Gaps {
         self.0.is_empty()
     }
 
+    /// Adds the gaps of a later answer.
+    pub(crate) fn extend(&mut self, later: Gaps) {
+        later.0.into_iter().for_each(|(kind, text)| self.note(kind, text));
+    }
+
+    /// The sentence about a gap of this kind, if there is one.
+    pub fn get(&self, kind: GapKind) -> Option<&str> {
+        self.0.get(&kind).map(String::as_str)
+    }
+
+    pub(crate) fn has_silent_broker(&self) -> bool {
+        self.0.keys().any(|kind| matches!(kind, GapKind::Broker(_)))
+    }
+
     /// Whether a list may lack entries that the user has the right to see. In other cases it has
-    /// them all, and only some of their figures are unknown or old.
+    /// them all, and only some of their figures are unknown.
     pub fn lacks_entries(&self) -> bool {
-        use GapKind::{Activity, Disks, Groups, Transactions};
-        self.0.keys().any(|kind| matches!(kind, Groups | Transactions | Activity(_) | Disks(_)))
+        use GapKind::{Activity, Controller, Disks, Groups, Loggers, Transactions};
+        self.0.keys().any(|kind| {
+            matches!(kind, Controller | Groups | Transactions | Activity(_) | Disks(_) | Loggers(_))
+        })
     }
 
     /// The sentences.

@@ -37,7 +37,7 @@ use crate::group::{
     ASSIGNMENTS_BYTES_MAX, CLASSIC, ConsumingGroup, GroupDescription, GroupPartition,
     GroupProgress, GroupSummary, TotalLag, check_group, missing,
 };
-use crate::handle::{Admin, by_topic, name_of};
+use crate::handle::{Admin, by_topic, name_of, or_empty};
 use crate::view::describe_brokers;
 
 /// The versions that take many groups at once (KIP-699).
@@ -89,17 +89,19 @@ const DESCRIBES: [Describe; 4] = [
 ];
 
 impl Admin {
-    /// The groups that the user may describe, sorted by name. Those without a coordinator are left
-    /// out, which is a [gap](crate::Gaps).
+    /// The groups that the user may describe, sorted by name. Those without a coordinator that
+    /// answers are left out, which is a [gap](crate::Gaps).
     ///
     /// # Errors
-    /// A running broker has not answered in time, so that the list would be incomplete.
+    /// No broker answers, or one is still loading its groups.
     pub fn list_groups(&mut self) -> Result<Vec<GroupSummary>> {
-        self.retrying(|admin| {
+        let gap = (GapKind::Groups, "The groups of a broker that does not answer are missing.");
+        self.gathering(gap, |admin| {
             let offsets_topic = admin.metadata(Some(&[OFFSETS_TOPIC.into()]))?;
             let mut all = BTreeMap::new();
             for id in admin.broker_ids() {
-                all.extend(admin.ask_for_groups(id)?.into_iter().map(|it| (it.name.clone(), it)));
+                let groups = or_empty(admin.ask_for_groups(id))?;
+                all.extend(groups.into_iter().map(|it| (it.name.clone(), it)));
             }
             admin.note_missing_coordinators(only(offsets_topic)?);
             Ok(all.into_values().collect())

@@ -57,6 +57,14 @@ pub(crate) fn name_of(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_deref().unwrap_or_default()
 }
 
+/// The answer of a broker, or an empty one if it is silent. The handle has then noted that.
+pub(crate) fn or_empty<T: Default>(answer: Result<T>) -> Result<T> {
+    match answer {
+        Err(error) if error.kind == ErrorKind::CannotConnect => Ok(T::default()),
+        answer => answer,
+    }
+}
+
 /// Groups values under their topics. Values of the same topic must follow each other.
 pub(crate) fn by_topic<'a, T>(
     values: impl IntoIterator<Item = (&'a String, T)>,
@@ -249,6 +257,38 @@ impl Admin {
                 done => return done,
             }
         }
+    }
+
+    /// Like [`Admin::retrying`], for a list to which all brokers contribute. `attempt` leaves out
+    /// those that do not answer. If one is still silent at the timeout, the last list is returned,
+    /// with a gap of this `kind` and `text`.
+    pub(crate) fn gathering<T>(
+        &mut self,
+        (kind, text): (GapKind, &str),
+        mut attempt: impl FnMut(&mut Admin) -> Result<T>,
+    ) -> Result<T> {
+        let earlier = std::mem::take(&mut self.gaps);
+        let mut partial = None;
+        let complete = self.retrying(|admin| {
+            // A broker that was silent may have been replaced since.
+            admin.gaps = Gaps::default();
+            partial = None;
+            let list = attempt(admin)?;
+            if !admin.gaps.has_silent_broker() {
+                return Ok(list);
+            }
+            admin.gaps.note(kind, text);
+            partial = Some(list);
+            Err(Error::new(ErrorKind::Unavailable, text))
+        });
+        self.gaps.extend(earlier);
+        partial.map_or(complete, Ok)
+    }
+
+    /// Notes a gap if the broker's metadata may be out of date. Only a Metadata response tells
+    /// that, so this is for answers that need none. A listener of controllers sends none.
+    pub fn note_staleness(&mut self) {
+        let _ = self.metadata(Some(&[]));
     }
 
     /// Reads the metadata of the named topics, or of all with `None`, and notes the brokers and the

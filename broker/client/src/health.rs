@@ -11,6 +11,8 @@ pub enum PartitionHealth {
     Healthy,
     /// A replica is not in sync, but the partition takes writes.
     UnderReplicated,
+    /// The leader has not answered, and the metadata knows of nothing worse.
+    Unknown,
     /// The leader does not find some records that have left its disk for the bucket.
     PartlyUnreadable,
     /// Fewer replicas are in sync than `min.insync.replicas`, so writes with `acks=all` fail.

@@ -14,7 +14,7 @@ use ringlog_wire::api::metadata::MetadataResponseTopic;
 use serde::{Deserialize, Serialize};
 
 use crate::batching::{ByName, Repeat};
-use crate::error::{Error, Result, check_topic, only};
+use crate::error::{Error, ErrorKind, Result, check_topic, only};
 use crate::handle::{Admin, PartitionKey, by_topic, name_of};
 use crate::health::{PartitionHealth, is_impaired, judge};
 use crate::requests;
@@ -320,6 +320,9 @@ impl Admin {
                     ));
                 }
                 Err(why) => {
+                    if why.kind == ErrorKind::CannotConnect {
+                        partition.health = partition.health.max(PartitionHealth::Unknown);
+                    }
                     partition.problem.get_or_insert(format!("The offsets are not known: {why}."));
                 }
             }

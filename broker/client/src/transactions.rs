@@ -23,9 +23,9 @@ use ringlog_wire::api::write_txn_markers::{
 };
 use serde::Serialize;
 
-use crate::error::{Error, Result, check, check_topic};
+use crate::error::{Error, ErrorKind, Result, check, check_topic};
 use crate::gaps::GapKind;
-use crate::handle::{Admin, PartitionKey, by_topic, name_of};
+use crate::handle::{Admin, PartitionKey, by_topic, name_of, or_empty};
 
 /// The most partitions, producers or transactional ids that one request names.
 const PER_REQUEST_MAX: usize = 1000;
@@ -81,12 +81,13 @@ struct CoordinatedId {
 
 impl Admin {
     /// The open transactions of one topic, or of all topics that the user may read. Partitions
-    /// without a leader are left out, which is a [gap](crate::Gaps).
+    /// without a leader that answers are left out, which is a [gap](crate::Gaps).
     ///
     /// # Errors
-    /// The topic does not exist, or a running broker does not answer.
+    /// The topic does not exist, or no broker answers.
     pub fn open_transactions(&mut self, topic: Option<&str>) -> Result<Vec<OpenTransaction>> {
-        self.retrying(|admin| {
+        let text = "The transactions of a broker that does not answer are missing.";
+        self.gathering((GapKind::Transactions, text), |admin| {
             let topics = match topic {
                 Some(name) => vec![admin.topic_metadata(name, false)?],
                 None => admin.metadata(None)?,
@@ -119,7 +120,10 @@ impl Admin {
         let mut open = self.open_transactions(Some(topic))?.into_iter();
         let place = format!("offset {start_offset} of {topic}-{partition}");
         let found = open.find(|it| (it.partition, it.start_offset) == (partition, start_offset));
-        let missing = || Error::not_found(format!("no open transaction begins at {place}"));
+        let missing = || match self.gaps.get(GapKind::Transactions) {
+            Some(gap) => Error::new(ErrorKind::Unavailable, gap),
+            None => Error::not_found(format!("no open transaction begins at {place}")),
+        };
         let found = found.ok_or_else(missing)?;
         let refused = |why| Err(Error::refused(format!("the transaction at {place} {why}")));
         if found.is_hanging.is_none() {
@@ -221,7 +225,12 @@ impl Admin {
                 let topics = by_topic(keys.iter().map(|key| (&key.0, key.1)))
                     .map(|(name, partition_indexes)| TopicRequest { name, partition_indexes });
                 let request = DescribeProducersRequest { topics: topics.collect() };
-                open.extend(open_of(self.call_at(leader, &describe_producers::API, &request)?)?);
+                let response = self.call_at(leader, &describe_producers::API, &request);
+                let is_answered = response.is_ok();
+                open.extend(open_of(or_empty(response)?)?);
+                if !is_answered {
+                    break;
+                }
             }
         }
         Ok(open)
@@ -238,7 +247,7 @@ impl Admin {
                     ..Default::default()
                 };
                 let listed: ListTransactionsResponse =
-                    self.call_at(broker, &list_transactions::API, &request)?;
+                    or_empty(self.call_at(broker, &list_transactions::API, &request))?;
                 check(listed.error_code, &None)?;
                 for state in listed.transaction_states {
                     let transactional_id = state.transactional_id;

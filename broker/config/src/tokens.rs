@@ -7,7 +7,8 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use ringlog_shard::blocking::{self, Thread, now};
+use ringlog_metadata::access::jwt::claimed_expiry;
+use ringlog_shard::blocking::{self, Thread, now, wall_ms};
 use ringlog_wire::sasl::login::SaslCredentials;
 use ringlog_wire::sasl::{SaslMechanism, Secret};
 use ringlog_wire::security::{ClientCredentials, TokenLogin, TokenSource};
@@ -20,7 +21,8 @@ use crate::web;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most bytes of its response.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
-/// The lifetime of a token whose provider names none.
+/// The longest lifetime of a token whose provider names none. The token's own claim can only
+/// shorten it, because that depends on two clocks.
 const LIFETIME_DEFAULT: Duration = Duration::from_mins(2);
 const LIFETIME_MAX: Duration = Duration::from_hours(24);
 /// A token is replaced after half of its lifetime. A connection logs in again after three quarters
@@ -163,6 +165,12 @@ fn request_token(client: &ClientCredentials) -> Result<(Secret, Duration), Inval
     };
     // Some providers send the number as a string.
     let seconds = body["expires_in"].as_u64().or_else(|| body["expires_in"].as_str()?.parse().ok());
-    let lifetime = seconds.map_or(LIFETIME_DEFAULT, Duration::from_secs);
+    let lifetime = seconds.map_or_else(|| claimed_lifetime(token), Duration::from_secs);
     Ok((token.into(), lifetime.min(LIFETIME_MAX)))
+}
+
+fn claimed_lifetime(token: &str) -> Duration {
+    let seconds = claimed_expiry(token).map(|expiry| expiry - wall_ms() as f64 / 1000.0);
+    let lifetime = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds.max(0.0)).ok());
+    lifetime.unwrap_or(LIFETIME_DEFAULT).clamp(PAUSE_MIN, LIFETIME_DEFAULT)
 }

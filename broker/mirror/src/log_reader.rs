@@ -185,7 +185,18 @@ impl LogReader {
 
 /// The first offset of a partition, according to its `leader`.
 pub fn log_start(cluster: &mut impl Cluster, leader: i32, topic: &str, index: i32) -> Result<i64> {
-    let request = requests::list_offsets(topic, [(index, EARLIEST)]);
+    offset_at(cluster, leader, topic, index, EARLIEST)
+}
+
+/// The offset of a partition at a `timestamp` of ListOffsets, according to its `leader`.
+pub fn offset_at(
+    cluster: &mut impl Cluster,
+    leader: i32,
+    topic: &str,
+    index: i32,
+    timestamp: i64,
+) -> Result<i64> {
+    let request = requests::list_offsets(topic, [(index, timestamp)]);
     let response: ListOffsetsResponse = cluster.ask(Some(leader), &list_offsets::API, &request)?;
     let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
     let found = found.ok_or("the response lacks the partition")?;

@@ -7,6 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use ringlog_client::{Error, Result, check, counted};
 use ringlog_metadata::mirror::EPOCH_GAP_MIN;
+use ringlog_wire::api::list_offsets::LATEST;
 use ringlog_wire::api::metadata::MetadataResponsePartition;
 use ringlog_wire::api::offset_for_leader_epoch::{
     self, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
@@ -29,10 +30,28 @@ pub struct PartitionPair<'a> {
     own_leader: i32,
     /// It is `None` if the source lacks the partition.
     source_leader: Option<i32>,
-    /// Where the copy ends, and this cluster's own records begin.
+    /// Where the copy ends, and this cluster's own records begin. The leader epochs tell that. So
+    /// once this cluster has deleted the records there, it is only the start of the log.
     pub cut: i64,
     /// Where this cluster's log ends.
     pub own_end: i64,
+}
+
+/// How a topic in the source differs from the one here.
+#[derive(Default)]
+pub struct TopicComparison {
+    /// A sentence for each difference.
+    pub differences: Vec<String>,
+    /// The partitions in which the source may have new records that this cluster has deleted.
+    pub partly_compared: Vec<String>,
+}
+
+/// What the new records of both sides show.
+enum SequenceFinding {
+    /// The source lacks the record that has this offset here.
+    Lacks(i64),
+    /// The source has all records in order, apart from `expired` ones before its first.
+    Contains { expired: usize, surplus: usize },
 }
 
 /// What stands for a record. Its timestamp is left out, because a broker may replace that.
@@ -55,6 +74,48 @@ struct Records {
     is_trimmed: bool,
     /// The reading must reach this offset. An open transaction would hide all later records.
     known_end: i64,
+}
+
+/// Compares a topic. `source_id` is the id of the source's topic that was copied, if it is known.
+///
+/// # Errors
+/// A side cannot be read.
+pub fn compare(
+    source: &mut impl Cluster,
+    here: &mut impl Cluster,
+    topic: &str,
+    source_id: Option<&str>,
+    is_compacted: bool,
+) -> Result<TopicComparison> {
+    let mut found = TopicComparison::default();
+    let pairs = partitions(source, here, topic)?;
+    if let Some(theirs) = source::named_topic(source, topic).map_err(explain)? {
+        if source_id.is_some_and(|id| id != theirs.topic_id.to_string()) {
+            let text = format!("topic {topic} was deleted and created again in the source");
+            found.differences.push(text);
+            return Ok(found);
+        }
+        if theirs.partitions.len() > pairs.len() {
+            let [there, here] = [theirs.partitions.len(), pairs.len()];
+            let text =
+                format!("topic {topic} has {there} partitions in the source, and {here} here");
+            found.differences.push(text);
+        }
+    }
+    for pair in pairs {
+        let name = format!("{topic}-{}", pair.index);
+        let difference = match pair.source_leader {
+            None => Some("is missing in the source".into()),
+            Some(leader) if is_compacted => pair.compare_keys(source, here, leader)?,
+            Some(leader) => {
+                let (finding, is_partial) = pair.compare_new_records(source, here, leader)?;
+                found.partly_compared.extend(is_partial.then(|| name.clone()));
+                finding.difference()
+            }
+        };
+        found.differences.extend(difference.map(|what| format!("{name} {what}")));
+    }
+    Ok(found)
 }
 
 /// The partitions of a topic that this cluster has.
@@ -157,33 +218,43 @@ impl PartitionPair<'_> {
         Ok((is_alike || !(own.is_trimmed || theirs.is_trimmed)).then_some(is_alike))
     }
 
-    /// How the source differs from this cluster, if it does.
-    ///
-    /// # Errors
-    /// A side cannot be read.
-    pub fn difference(
+    /// Each new record of this cluster has to be in the source, in the same order. The flag says
+    /// whether the source has earlier records that may be new, and could not be compared.
+    fn compare_new_records(
         &self,
         source: &mut impl Cluster,
         here: &mut impl Cluster,
-        is_compacted: bool,
-    ) -> Result<Option<String>> {
-        let difference = match self.source_leader {
-            None => Some("is missing in the source".into()),
-            Some(leader) if is_compacted => self.compare_keys(source, here, leader)?,
-            Some(leader) => self.compare_sequences(source, here, leader)?,
-        };
-        Ok(difference.map(|what| format!("{}-{} {what}", self.topic, self.index)))
+        leader: i32,
+    ) -> Result<(SequenceFinding, bool)> {
+        let PartitionPair { topic, index, cut, .. } = *self;
+        let their_start = log_reader::log_start(source, leader, topic, index).map_err(explain)?;
+        let own_start = log_reader::log_start(here, self.own_leader, topic, index)?;
+        let may_begin_earlier = own_start >= cut && their_start < cut;
+        let their_end = log_reader::offset_at(source, leader, topic, index, LATEST);
+        let their_end = their_end.map_err(explain)?;
+        if their_end < cut && own_start < cut {
+            return Ok((SequenceFinding::Lacks(their_end.max(own_start)), false));
+        }
+        let mut finding = self.compare_sequences(source, here, leader, cut.min(their_end), true)?;
+        // MirrorMaker copies no markers of transactions, so a record can have a lower offset there.
+        if may_begin_earlier && matches!(finding, SequenceFinding::Lacks(_)) {
+            finding = self.compare_sequences(source, here, leader, their_start, false)?;
+        }
+        Ok((finding, may_begin_earlier))
     }
 
-    /// Each new record of this cluster has to be in the source, in the same order.
+    /// Compares with the source's records `from` an offset on. Unless that `is_aligned` with the
+    /// first record here, the source's records before the first common one do not count.
     fn compare_sequences(
         &self,
         source: &mut impl Cluster,
         here: &mut impl Cluster,
         source_leader: i32,
-    ) -> Result<Option<String>> {
+        from: i64,
+        mut is_aligned: bool,
+    ) -> Result<SequenceFinding> {
         let mut own = self.open_here(here, self.cut)?;
-        let mut theirs = self.open(source, source_leader, self.cut).map_err(explain)?;
+        let mut theirs = self.open(source, source_leader, from).map_err(explain)?;
         // Retention moves the two starts at different times.
         let mut expired = 0;
         if theirs.is_trimmed
@@ -194,12 +265,11 @@ impl PartitionPair<'_> {
                 None => own = self.open_here(here, self.cut)?,
             }
         }
-        let mut is_aligned = !own.is_trimmed;
+        is_aligned &= !own.is_trimmed;
         let mut surplus = 0;
         while let Some(record) = own.next(here)? {
             let Some(skipped) = theirs.skip_to(source, record.content).map_err(explain)? else {
-                let offset = record.offset;
-                return Ok(Some(format!("lacks in the source the record at offset {offset} here")));
+                return Ok(SequenceFinding::Lacks(record.offset));
             };
             theirs.fetched.pop_front();
             surplus += if is_aligned { skipped } else { 0 };
@@ -212,18 +282,7 @@ impl PartitionPair<'_> {
             // This cluster has deleted all its new records, so only their number is left.
             surplus = surplus.saturating_sub((self.own_end - self.cut).max(0) as usize);
         }
-        let mut found = Vec::new();
-        if expired > 0 {
-            let records = counted(expired, "new record", "new records");
-            found.push(format!("has {records} here that the source has already deleted"));
-        }
-        if surplus > 0 {
-            let records = counted(surplus, "further record", "further records");
-            found.push(format!(
-                "has {records} in the source, from a producer or repeated by MirrorMaker"
-            ));
-        }
-        Ok((!found.is_empty()).then(|| found.join(", and ")))
+        Ok(SequenceFinding::Contains { expired, surplus })
     }
 
     /// Each key has to have the same latest record.
@@ -240,6 +299,29 @@ impl PartitionPair<'_> {
             + theirs.keys().filter(|key| !own.contains_key(key)).count();
         let keys = counted(count, "key", "keys");
         Ok((count > 0).then(|| format!("has {keys} with another latest record in the source")))
+    }
+}
+
+impl SequenceFinding {
+    fn difference(self) -> Option<String> {
+        let (expired, surplus) = match self {
+            SequenceFinding::Contains { expired, surplus } => (expired, surplus),
+            SequenceFinding::Lacks(offset) => {
+                return Some(format!("lacks in the source the record at offset {offset} here"));
+            }
+        };
+        let mut found = Vec::new();
+        if expired > 0 {
+            let records = counted(expired, "new record", "new records");
+            found.push(format!("has {records} here that the source has already deleted"));
+        }
+        if surplus > 0 {
+            let records = counted(surplus, "further record", "further records");
+            found.push(format!(
+                "has {records} in the source, from a producer or repeated by MirrorMaker"
+            ));
+        }
+        (!found.is_empty()).then(|| found.join(", and "))
     }
 }
 

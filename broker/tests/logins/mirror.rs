@@ -38,11 +38,12 @@ fn serve_tokens(provider: Arc<Provider>, issued: Arc<AtomicUsize>) -> SocketAddr
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let (status, body) = if is_from_mirror(&stream) {
-                issued.fetch_add(1, Ordering::Relaxed);
-                (
-                    200,
-                    json!({"access_token": token_for(&provider, LIFETIME), "expires_in": LIFETIME}),
-                )
+                let mut body = json!({"access_token": token_for(&provider, LIFETIME)});
+                // Without this field, only the token tells its lifetime.
+                if issued.fetch_add(1, Ordering::Relaxed).is_multiple_of(2) {
+                    body["expires_in"] = json!(LIFETIME);
+                }
+                (200, body)
             } else {
                 (401, json!({"error": "invalid_client"}))
             };

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::connect::ConnectArgs;
 use crate::names::check_spaces;
-use crate::output::{json_line, warn};
+use crate::output::{check_complete, json_line, json_with_gaps, warn};
 use crate::table;
 
 const HEAD: [&str; 7] =
@@ -297,7 +297,7 @@ impl AclSelection {
 /// # Errors
 /// One sentence that says what is wrong, and what to do where that is known.
 pub fn run(args: &AclArgs, out: &mut String) -> Result<(), Error> {
-    let client = &mut BrokerClient::connect(&args.connect.bootstrap()?)?;
+    let connect = || BrokerClient::connect(&args.connect.bootstrap()?);
     let mut rows = BTreeSet::new();
     let done = match &args.command {
         AclCommand::Add(selection) => {
@@ -306,19 +306,20 @@ pub fn run(args: &AclArgs, out: &mut String) -> Result<(), Error> {
             if acls.iter().any(|acl| acl.host_filter.as_ref().is_some_and(|it| it != WILDCARD)) {
                 warn("with logins and --console auto, an ACL with a host closes the console");
             }
-            add(client, acls, &mut rows)
+            add(&mut connect()?, acls, &mut rows)
         }
-        AclCommand::List { principal, resources } => list(client, principal, resources, &mut rows),
-        AclCommand::Delete(selection) => delete(client, selection.filters()?, &mut rows),
+        AclCommand::List { principal, resources } => {
+            let read = |client: &mut _| list(client, principal, resources, &mut rows);
+            let ((), gaps) = args.connect.read_list(read)?;
+            *out += &if args.json { json_with_gaps(&rows, &gaps) } else { table(rows) };
+            return check_complete(&gaps);
+        }
+        AclCommand::Delete(selection) => delete(&mut connect()?, selection.filters()?, &mut rows),
     };
     if done.is_err() && rows.is_empty() {
         return done;
     }
-    *out += &match (args.json, &args.command) {
-        (false, _) => table(rows),
-        (true, AclCommand::List { .. }) => json_line(&rows),
-        (true, AclCommand::Add(_) | AclCommand::Delete(_)) => rows.iter().map(json_line).collect(),
-    };
+    *out += &if args.json { rows.iter().map(json_line).collect() } else { table(rows) };
     done
 }
 

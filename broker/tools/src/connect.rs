@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use clap::Args;
-use ringlog_client::{Admin, BootstrapServers, Result, SecurityConfig};
+use ringlog_client::{Admin, BootstrapServers, BrokerClient, Gaps, Result, SecurityConfig};
 
 use crate::output::warn;
 use crate::time;
@@ -52,6 +52,20 @@ impl ConnectArgs {
     /// As for [`SecurityArgs::bootstrap`] and [`Admin::connect`].
     pub fn admin(&self) -> Result<CommandAdmin> {
         Admin::connect(&self.bootstrap()?).map(CommandAdmin)
+    }
+
+    /// Connects, and reads a list that any broker has in its metadata. The gaps say whether that
+    /// may be out of date.
+    ///
+    /// # Errors
+    /// As for [`ConnectArgs::admin`], or `read` fails.
+    pub fn read_list<T>(
+        &self,
+        read: impl FnMut(&mut BrokerClient) -> Result<T>,
+    ) -> Result<(T, Gaps)> {
+        let mut admin = self.admin()?;
+        admin.note_staleness();
+        Ok((admin.with_any(read)?, admin.gaps.clone()))
     }
 }
 

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::connect::ConnectArgs;
 use crate::names::check_spaces;
-use crate::output::{json_line, printable};
+use crate::output::{check_complete, json_line, json_with_gaps, printable};
 use crate::{table, user};
 
 /// How the output names the default of an entity type.
@@ -128,8 +128,8 @@ fn name_and_value(text: &str) -> anyhow::Result<(String, f64)> {
 /// # Errors
 /// One sentence that says what is wrong.
 pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), Error> {
-    let client = &mut BrokerClient::connect(&args.connect.bootstrap()?)?;
-    let (entity, ops) = match &args.command {
+    let connect = || BrokerClient::connect(&args.connect.bootstrap()?);
+    let (mut client, entity, ops) = match &args.command {
         QuotaCommand::Set { entity, quotas } => {
             let set = |(key, value): &(String, f64)| OpData {
                 key: key.clone(),
@@ -138,20 +138,27 @@ pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), Error> {
             };
             let entity = entity.required()?;
             check_names(&entity)?;
-            (entity, quotas.iter().map(set).collect())
+            (connect()?, entity, quotas.iter().map(set).collect())
         }
         QuotaCommand::Delete { entity, quotas } => {
             let entity = entity.required()?;
-            let ops = removals(client, &entity, quotas)?;
-            (entity, ops)
+            let mut client = connect()?;
+            let ops = removals(&mut client, &entity, quotas)?;
+            (client, entity, ops)
         }
         QuotaCommand::List { entity } if args.json => {
-            *out += &json_line(&list_as_json(client, &entity.entity())?);
-            return Ok(());
+            let filter = entity.entity();
+            let (quotas, gaps) = args.connect.read_list(|client| list_as_json(client, &filter))?;
+            *out += &json_with_gaps(&quotas, &gaps);
+            return check_complete(&gaps);
         }
-        QuotaCommand::List { entity } => return list(client, &entity.entity(), out),
+        QuotaCommand::List { entity } => {
+            let ((), gaps) =
+                args.connect.read_list(|client| list(client, &entity.entity(), out))?;
+            return check_complete(&gaps);
+        }
     };
-    alter(client, &entity, ops.clone())?;
+    alter(&mut client, &entity, ops.clone())?;
     let whose = printable(&in_words(&entity));
     for OpData { key, value, remove } in ops {
         *out += &match (args.json, remove) {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use ringlog_client::{Admin, ConfigScope, Error, Result, Setting, SettingSource};
+use ringlog_client::{Admin, ConfigScope, Error, GapKind, Result, Setting, SettingSource};
 use ringlog_metadata::{group_config, mistaken_names, no_effect, topic_config};
 use serde_json::json;
 
 use crate::connect::ConnectArgs;
-use crate::output::{json_line, json_with_gaps, printable, warn};
+use crate::output::{check_complete, json_line, json_with_gaps, printable, warn};
 use crate::table;
 
 /// The arguments of `ringlog settings`.
@@ -190,6 +190,7 @@ pub fn run(args: &SettingsArgs, out: &mut String) -> Result<()> {
     let admin = &mut args.connect.admin()?;
     let (scope, set, delete) = match &args.command {
         SettingsCommand::List { scope, filter, all } => {
+            admin.note_staleness();
             let mut settings = admin.settings(&scope.get())?;
             settings.retain(|it| match filter {
                 Some(text) => it.name.contains(text),
@@ -197,7 +198,7 @@ pub fn run(args: &SettingsArgs, out: &mut String) -> Result<()> {
             });
             *out +=
                 &if args.json { json_with_gaps(&settings, &admin.gaps) } else { list(&settings) };
-            return Ok(());
+            return check_complete(&admin.gaps);
         }
         SettingsCommand::Set { scope, settings } => (scope.get(), pairs(settings)?, &[][..]),
         SettingsCommand::Delete { scope, names } => (scope.get(), BTreeMap::new(), &names[..]),
@@ -273,17 +274,25 @@ pub fn run_log_level(args: &LogLevelArgs, out: &mut String) -> Result<()> {
 fn list_levels(admin: &mut Admin, brokers: &[i32], is_json: bool, out: &mut String) -> Result<()> {
     let (mut rows, mut objects) = (Vec::new(), Vec::new());
     for id in brokers {
-        for Setting { name, value, .. } in admin.settings(&ConfigScope::Loggers(*id))? {
+        let levels = match admin.settings(&ConfigScope::Loggers(*id)) {
+            Err(error) if error.is_transient() && brokers.len() > 1 => {
+                let text = format!("The log levels of broker {id} are missing.");
+                admin.gaps.note(GapKind::Loggers(*id), text);
+                continue;
+            }
+            levels => levels?,
+        };
+        for Setting { name, value, .. } in levels {
             objects.push(json!({"broker": id, "logger": name, "level": value}));
             rows.push(vec![id.to_string(), name, value.unwrap_or_default()]);
         }
     }
     *out += &if is_json {
-        json_line(&objects)
+        json_with_gaps(&objects, &admin.gaps)
     } else {
         table::render(&["BROKER", "LOGGER", "LEVEL"], &rows)
     };
-    Ok(())
+    check_complete(&admin.gaps)
 }
 
 #[cfg(test)]

@@ -151,7 +151,13 @@ pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
     for (text, object) in results {
         *out += &if args.json { json_with_gaps(&object, &admin.gaps) } else { text };
     }
-    done.and_then(|()| check_complete(&admin.gaps))
+    done?;
+    match args.command {
+        TopicCommand::List { .. } | TopicCommand::Describe { .. } | TopicCommand::Consumers(_) => {
+            check_complete(&admin.gaps)
+        }
+        _ => Ok(()),
+    }
 }
 
 fn run_command(admin: &mut Admin, args: &TopicArgs, tell: Tell<'_>) -> Result<()> {
@@ -274,6 +280,7 @@ fn in_words(health: PartitionHealth) -> &'static str {
     match health {
         PartitionHealth::Healthy => "healthy",
         PartitionHealth::UnderReplicated => "under-replicated",
+        PartitionHealth::Unknown => "unknown",
         PartitionHealth::PartlyUnreadable => "partly unreadable",
         PartitionHealth::BelowMinIsr => "below min.insync.replicas",
         PartitionHealth::Offline => "offline",
@@ -317,7 +324,7 @@ fn describe(
     let counts = unhealthy.iter().rev().map(|(it, count)| format!("{count} {}", in_words(*it)));
     let counts = counts.collect::<Vec<_>>().join(", ");
     match (unhealthy.is_empty(), only_unhealthy) {
-        (true, true) => text += "All partitions are healthy.\n",
+        (true, true) if admin.gaps.is_empty() => text += "All partitions are healthy.\n",
         (false, false) => text += &format!("Some partitions are not healthy: {counts}.\n"),
         _ => {}
     }

@@ -107,6 +107,8 @@ fn chosen_name(name: Option<&str>) -> String {
     match name {
         None => "(others)".into(),
         Some("") => "-".into(),
+        // A client must not pass for one of those.
+        Some(name @ ("(others)" | "-")) => format!("{name:?}"),
         Some(name) => name.into(),
     }
 }
@@ -154,7 +156,8 @@ pub fn run_client(args: &ClientArgs, out: &mut String) -> Result<()> {
     let admin = &mut args.connect.admin()?;
     let mut connections = admin.connections()?;
     connections.retain(|connection| {
-        user.as_ref().is_none_or(|user| *user == connection.user)
+        user.as_ref()
+            .is_none_or(|user| user.strip_prefix("User:").unwrap_or(user) == connection.user)
             && client.as_ref().is_none_or(|id| kept_client_id(id) == connection.client_id)
     });
     *out += &if *json { json_with_gaps(&connections, &admin.gaps) } else { list(&connections) };

@@ -23,7 +23,7 @@ use serde_json::json;
 
 use crate::connect::ConnectArgs;
 use crate::names::check_spaces;
-use crate::output::{json_line, printable};
+use crate::output::{check_complete, json_line, json_with_gaps, printable};
 use crate::table;
 
 const PASSWORD_VARIABLE: &str = "RINGLOG_USER_PASSWORD";
@@ -76,27 +76,27 @@ pub struct PasswordArgs {
 /// # Errors
 /// One sentence that says what is wrong, and what to do where that is known.
 pub fn run(args: &UserArgs, out: &mut String) -> Result<(), Error> {
-    let client = &mut BrokerClient::connect(&args.connect.bootstrap()?)?;
+    let connect = || BrokerClient::connect(&args.connect.bootstrap()?);
     let (name, change, text) = match &args.command {
         UserCommand::Add(user @ PasswordArgs { name, .. }) => {
-            add(client, name, || password(user))?;
+            add(&mut connect()?, name, || password(user))?;
             (name, "added", "Added the user")
         }
         UserCommand::Password(user @ PasswordArgs { name, .. }) => {
-            change_password(client, name, || password(user))?;
+            change_password(&mut connect()?, name, || password(user))?;
             (name, "password_changed", "Changed the password of")
         }
         UserCommand::Delete { name } => {
-            delete(client, name)?;
+            delete(&mut connect()?, name)?;
             (name, "deleted", "Deleted the user")
         }
         UserCommand::List => {
-            let users = list(client)?;
+            let (users, gaps) = args.connect.read_list(list)?;
             let row = |user: &User| vec![user.name.clone(), user.mechanisms.join(", ")];
             let table =
                 || table::render(&["USER", "MECHANISMS"], &Vec::from_iter(users.iter().map(row)));
-            *out += &if args.json { json_line(&users) } else { table() };
-            return Ok(());
+            *out += &if args.json { json_with_gaps(&users, &gaps) } else { table() };
+            return check_complete(&gaps);
         }
     };
     *out += &if args.json {

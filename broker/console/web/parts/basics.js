@@ -43,6 +43,7 @@ export const Badge = ({ tone = 'plain', children }) =>
 const HEALTH = {
   healthy: ['good', 'Healthy'],
   under_replicated: ['warn', 'Under-replicated'],
+  unknown: ['warn', 'Unknown'],
   partly_unreadable: ['bad', 'Partly unreadable'],
   below_min_isr: ['bad', 'Below min ISR'],
   offline: ['bad', 'Offline'],

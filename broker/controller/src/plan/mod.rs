@@ -130,7 +130,7 @@ impl fmt::Display for NoBroker {
         write!(
             out,
             "{}-{} needs a further replica, but the running brokers are too few, too full or \
-             cordoned. Add a broker first",
+             cordoned. Add a broker first, or start a stopped one",
             self.topic, self.index
         )
     }

@@ -132,6 +132,11 @@ impl SigningKeys {
     }
 }
 
+/// When a token says that it expires, in seconds since 1970. Nothing is verified.
+pub fn claimed_expiry(token: &str) -> Option<f64> {
+    decode(token.split('.').nth(1)?)?["exp"].as_f64()
+}
+
 fn decode(part: &str) -> Option<Value> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok().filter(Value::is_object)
 }

@@ -36,14 +36,18 @@ fn store(bootstrap: &BootstrapServers, id: i32, is_in_maintenance: bool) -> Resu
     Admin::connect(bootstrap)?.change_settings(&ConfigScope::Broker(id), &set, &delete)
 }
 
+/// Whether this running broker is in maintenance.
+pub fn is_in_maintenance(admin: &mut Admin, id: i32) -> Result<bool> {
+    let settings = admin.settings(&ConfigScope::Broker(id))?;
+    Ok(settings.iter().any(|it| it.name == MAINTENANCE && it.value.as_deref() == Some("true")))
+}
+
 /// The running brokers that are in maintenance.
 fn brokers_in_maintenance(bootstrap: &BootstrapServers) -> Result<Vec<i32>> {
     let mut admin = Admin::connect(bootstrap)?;
     let mut ids = Vec::new();
     for id in admin.running_brokers()? {
-        let settings = admin.settings(&ConfigScope::Broker(id))?;
-        let value = settings.iter().find(|setting| setting.name == MAINTENANCE);
-        if value.is_some_and(|setting| setting.value.as_deref() == Some("true")) {
+        if is_in_maintenance(&mut admin, id)? {
             ids.push(id);
         }
     }

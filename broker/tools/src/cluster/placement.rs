@@ -8,6 +8,7 @@ use ringlog_client::{Admin, BootstrapServers, BrokerClient, Error, ErrorKind, Re
 use ringlog_metadata::cluster::balance::{BalancingTask, check_min_isr};
 
 use super::direct::await_view;
+use super::maintenance::is_in_maintenance;
 use super::moves::{self, MoveArgs};
 use crate::output::{numbers, say};
 
@@ -79,6 +80,13 @@ fn carry_out(
         if let BalancingTask::Move { to, .. } = task {
             check_in_sync(partition, to, min_isr)?;
         }
+    }
+    // The plan names a broker that is stopped.
+    if let BalancingTask::Move { to, .. } = task
+        && let Some(&first) = to.first()
+        && is_in_maintenance(&mut admin, first).unwrap_or(false)
+    {
+        say(&format!("Broker {first} is in maintenance, and leads only if no other replica can."));
     }
     moves::run(bootstrap, view, task.clone(), args)?;
     await_view(bootstrap, is_done).map(drop)

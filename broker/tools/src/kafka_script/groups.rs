@@ -11,8 +11,8 @@ use anyhow::Context;
 use clap::{ArgGroup, Args};
 use regex::Regex;
 use ringlog_client::{
-    Admin, Error, ErrorKind, GroupDescription, GroupSummary, PartitionSelection, ResetTarget,
-    Result, wall_ms,
+    Admin, Error, ErrorKind, GapKind, GroupDescription, GroupSummary, PartitionSelection,
+    ResetTarget, Result, wall_ms,
 };
 
 use super::connect::ServerArgs;
@@ -187,6 +187,10 @@ type NamedGroup<'a> = (&'a str, Option<&'a GroupDescription>);
 
 fn consumer_groups(admin: &mut Admin) -> Result<Vec<GroupSummary>> {
     let mut groups = admin.list_groups()?;
+    // Kafka's output has no place for a mark.
+    if let Some(gap) = admin.gaps.get(GapKind::Groups) {
+        return Err(Error::new(ErrorKind::Unavailable, gap));
+    }
     groups.retain(|group| matches!(group.protocol_type.as_str(), "consumer" | ""));
     Ok(groups)
 }

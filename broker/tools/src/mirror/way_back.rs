@@ -32,11 +32,18 @@ pub(super) fn run(admin: &mut Admin, args: &CheckBackArgs, timeout: Duration) ->
     let topics = writable_topics(admin, &status, &Scope::new(args.topics.as_deref(), &[])?)?;
     let source = &mut args.source.connect(&status)?;
     let mut differences = Vec::new();
+    let mut partly_compared = Vec::new();
     for (topic, settings) in admin.topic_settings(&topics) {
         let policy = settings?.into_iter().find(|setting| setting.name == "cleanup.policy");
         let is_compacted = policy.and_then(|it| it.value).is_some_and(|it| it.contains("compact"));
-        if let Err(error) = compare(source, admin, &topic, is_compacted, &mut differences) {
-            differences.push(format!("topic {topic} cannot be compared: {error}"));
+        let source_id =
+            status.topics.get(&topic).and_then(|it| it.entry.state.source_id.as_deref());
+        match way_back::compare(source, admin, &topic, source_id, is_compacted) {
+            Ok(found) => {
+                differences.extend(found.differences);
+                partly_compared.extend(found.partly_compared);
+            }
+            Err(error) => differences.push(format!("topic {topic} cannot be compared: {error}")),
         }
     }
     match schemas::missing_in_source(source, admin, timeout) {
@@ -45,13 +52,25 @@ pub(super) fn run(admin: &mut Admin, args: &CheckBackArgs, timeout: Duration) ->
     }
 
     if args.json {
-        let found = json!({"name": status.name, "topics": topics, "differences": differences});
+        let found = json!({
+            "name": status.name,
+            "topics": topics,
+            "differences": differences,
+            "partly_compared": partly_compared,
+        });
         say(json_line(&found).trim_end());
     } else if differences.is_empty() {
         let topics = counted(topics.len(), "topic", "topics");
         say(&format!("The source has all new records of {topics}, and all schemas."));
     } else {
         differences.iter().for_each(|text| say(&printable(&format!("- {text}"))));
+    }
+    if let Some(first) = partly_compared.first().filter(|_| !args.json) {
+        let partitions = counted(partly_compared.len(), "partition", "partitions");
+        say(&format!(
+            "In {partitions}, such as {first}, the source has records that this cluster has \
+             deleted. Those were not compared."
+        ));
     }
     match differences.len() {
         0 => Ok(()),
@@ -72,24 +91,14 @@ fn writable_topics(
         Some(topic) => topic.phase() == TopicPhase::Promoted,
         None => pattern.is_match(name) && !source::is_bookkeeping(name),
     });
-    if !topics.iter().any(|name| status.topics.contains_key(name)) {
+    if topics.is_empty() {
+        scope.check_topics(status)?;
+    }
+    if topics.is_empty() || status.topics.values().all(|it| it.phase() != TopicPhase::Promoted) {
         return Err(Error::refused(
             "none of these topics is promoted. `ringlog mirror check` compares a copy",
         ));
     }
     // The requests go to the partitions' leaders.
     admin.running_brokers().map(|_| topics)
-}
-
-fn compare(
-    source: &mut Admin,
-    here: &mut Admin,
-    topic: &str,
-    is_compacted: bool,
-    differences: &mut Vec<String>,
-) -> Result<()> {
-    for pair in way_back::partitions(source, here, topic)? {
-        differences.extend(pair.difference(source, here, is_compacted)?);
-    }
-    Ok(())
 }
