@@ -18,8 +18,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 TARGET = Path(__file__).resolve().parent.parent / "target"
-RINGLOG = TARGET / "release/ringlog"
-LOADGEN = TARGET / "release/ringlog-loadgen"
+BINARIES = Path(os.environ.get("RINGLOG_BINARIES", TARGET / "release"))
+RINGLOG = BINARIES / "ringlog"
+LOADGEN = BINARIES / "ringlog-loadgen"
 ROUNDS = 5
 SECONDS = 10
 SERVER_CPU, CLIENT_CPU = 0, 1

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use ringlog_client::Connection;
 use ringlog_client::requests;
 use ringlog_client_core::Greeting;
-use ringlog_partition::tier::backup::{Backup, METADATA_KEY, offsets_key};
+use ringlog_partition::tier::backup::{Backup, METADATA_KEY, offsets_key, schemas_key};
 use ringlog_testkit::http;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::consumer_group_heartbeat::{
@@ -62,6 +62,8 @@ const HAS_SHARD_MOVES: Release = [0, 5, 0];
 const HAS_FIRST_USERS: Release = [0, 5, 0];
 const HAS_MIRRORS: Release = [0, 6, 0];
 const HAS_IDENTITY: Release = [0, 6, 0];
+const HAS_SCHEMA_BACKUP: Release = [0, 7, 0];
+const HAS_MAINTENANCE: Release = [0, 7, 0];
 
 /// The settings of every node. With them, records, offsets and tokens last for 100 years, members
 /// outlast a test, and the broker's periodic work is prompt.
@@ -238,6 +240,9 @@ fn write_node(folder: &Path, release: Release, signal: Signal) {
         node.cli.out("cluster move-to-shard orders 0 1");
         node.cli.out("cluster move-to-shard orders 1 1");
     }
+    if release >= HAS_MAINTENANCE {
+        node.cli.out("settings set --broker 1 ringlog.maintenance=true");
+    }
     let mut client = node.client();
     let last_topics = LAST_TOPICS
         .map(|name| client.try_create_with(name, 1, &[("ringlog.durability", name)]).unwrap());
@@ -250,6 +255,13 @@ fn write_node(folder: &Path, release: Release, signal: Signal) {
         backup(METADATA_KEY)?.image().unwrap().topic_named(LAST_TOPICS[1])?;
         (backup(&offsets_key(0))?.offsets()?.len() == GROUPS.len()).then_some(())
     });
+    if release >= HAS_SCHEMA_BACKUP {
+        let file = folder.join("bucket").join(schemas_key(node.topic("_schemas").id));
+        // The compatibility is the last thing that `write_schemas` sets.
+        wait_until("the backup of the schemas", || {
+            fs::read(&file).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("FULL"))
+        });
+    }
     for topic in &last_topics {
         client.append(topic, 0, batch(&[LAST_VALUE.as_bytes()]));
     }
@@ -500,8 +512,8 @@ fn write_schemas(node: &Node) {
         let body = json!({"schemaType": format, "schema": schema}).to_string();
         assert_eq!(registry.code(&format!("POST /subjects/{format}/versions"), &body), 200);
     }
-    assert_eq!(registry.code("PUT /config/AVRO", r#"{"compatibility":"FULL"}"#), 200);
     assert_eq!(registry.code("DELETE /subjects/JSON", ""), 200);
+    assert_eq!(registry.code("PUT /config/AVRO", r#"{"compatibility":"FULL"}"#), 200);
 }
 
 fn check_schemas(node: &Node) {
@@ -552,6 +564,10 @@ fn check_node(folder: &Path, release: Release) {
     if release >= HAS_MIRRORS {
         check_mirror(&node);
     }
+    if release >= HAS_MAINTENANCE {
+        let maintenance = "ringlog.maintenance broker at once true";
+        node.assert_prints("settings list --broker 1 maintenance", &[maintenance]);
+    }
     assert!(node.program.stop(Signal::TERM).success());
     // The second is what the broker logs if it cannot use `ringlog.shards`.
     for complaint in ["ERROR", "placed anew"] {
@@ -560,12 +576,15 @@ fn check_node(folder: &Path, release: Release) {
 }
 
 /// Restores a node from a folder that has only a bucket.
-fn check_restore(folder: &Path) {
+fn check_restore(folder: &Path, release: Release) {
     run(&mut Node::command("restore --yes", folder, free_ports(3)));
     let node = Node::start(folder);
     check_definitions(&node);
     check_offsets(&node);
     assert_eq!(node.lines("consume archive --read-committed"), ["committed", "tiered"]);
+    if release >= HAS_SCHEMA_BACKUP {
+        check_schemas(&node);
+    }
 }
 
 fn check_sample(sample: &Path, release: Release) {
@@ -578,7 +597,7 @@ fn check_sample(sample: &Path, release: Release) {
     }
     check_node(&sample.join("stopped"), release);
     check_node(&sample.join("killed"), release);
-    check_restore(&restored);
+    check_restore(&restored, release);
     if release >= HAS_FIRST_USERS {
         Node::start(&sample.join("formatted")).log_in("first", ScramHash::Sha256);
     }
@@ -624,6 +643,11 @@ fn release_0_5_0() {
 #[test]
 fn release_0_6_0() {
     check_stored([0, 6, 0]);
+}
+
+#[test]
+fn release_0_7_0() {
+    check_stored([0, 7, 0]);
 }
 
 /// Makes a sample and checks it. With `RINGLOG_SAVE_SAMPLE`, it saves the sample instead.

@@ -22,6 +22,7 @@ use crate::search::RateSearch;
 use crate::{interrupt, workload};
 
 mod caveats;
+pub mod citation;
 mod hardware;
 mod highest_rates;
 mod histograms;

@@ -8,6 +8,7 @@
 
 mod emulation;
 mod features;
+mod tables;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -27,6 +28,9 @@ use ringlog_testkit::{Failure, TemporaryFolder, free_ports};
 const PREWARM_NODE: f64 = 120.0;
 /// The same for a cluster, whose JVMs all compile their code on the one core.
 const PREWARM_CLUSTER: f64 = 600.0;
+/// A Kafka that has run one workload has compiled most of what the next one needs. So the shortest
+/// warm-up for each further workload is only this share.
+const PREWARM_SHARE_LATER: f64 = 0.25;
 
 /// Kafka stays up to keep its compiled code. These settings keep it off the disk while Ringlog has
 /// its turn: it removes a deleted topic at once, and its idle controller writes nothing.
@@ -48,8 +52,9 @@ struct Arguments {
     /// A new folder for the report [default: ringlog-compare-1, -2 and so on]
     #[arg(long)]
     output: Option<PathBuf>,
-    /// Kafka runs each workload for at least this long before it is measured, and then until it
-    /// has stopped getting faster [default: 2m, and 10m for a cluster]
+    /// Kafka runs the first workload for at least this long before it is measured, and each further
+    /// one for a quarter of that. It goes on until it has stopped getting faster [default: 2m, and
+    /// 10m for a cluster]
     #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     prewarm: Option<f64>,
     /// Compare clusters of this many nodes, with a replica on each. The nodes share one core
@@ -76,6 +81,8 @@ enum Subcommand {
     Emulate(emulation::EmulateArguments),
     /// Times each API, command and route at two sizes, beside Kafka
     Features(features::FeaturesArguments),
+    /// Makes the tables of the README and the performance page from the reports in perf/results
+    Tables,
 }
 
 /// Workloads that follow each other and need the same cluster. Each part has its own Kafka, so
@@ -89,6 +96,8 @@ struct Part<'a> {
 struct Workload<'a> {
     name: &'a str,
     is_searched: bool,
+    /// Whether its Kafka has run nothing before.
+    is_first: bool,
 }
 
 fn parts(arguments: &Arguments) -> Result<Vec<Part<'_>>, Failure> {
@@ -99,10 +108,10 @@ fn parts(arguments: &Arguments) -> Result<Vec<Part<'_>>, Failure> {
         let has_tls = options.tls == Some(true);
         let is_searched =
             !arguments.no_search && options.has_producers() && options.producing.rate == 0;
-        let workload = Workload { name, is_searched };
+        let workload = Workload { name, is_searched, is_first: true };
         match parts.last_mut() {
             Some(last) if last.nodes == nodes && last.has_tls == has_tls => {
-                last.workloads.push(workload)
+                last.workloads.push(Workload { is_first: false, ..workload })
             }
             _ => parts.push(Part { nodes, has_tls, workloads: vec![workload] }),
         }
@@ -152,10 +161,11 @@ fn measure(
 /// The options of `compare` that say how a workload is measured.
 fn options_of(arguments: &Arguments, part: &Part<'_>, workload: &Workload<'_>) -> Vec<String> {
     let prewarm = if part.nodes == 1 { PREWARM_NODE } else { PREWARM_CLUSTER };
+    let share = if workload.is_first { 1.0 } else { PREWARM_SHARE_LATER };
     let mut options = vec![
         format!("--broker-cpus={SERVER_CPU}"),
         format!("--load-cpus={LOAD_CPU}"),
-        format!("--prewarm={}", arguments.prewarm.unwrap_or(prewarm)),
+        format!("--prewarm={}", share * arguments.prewarm.unwrap_or(prewarm)),
     ];
     if let Some(nodes) = arguments.nodes {
         options.extend([format!("--nodes={nodes}"), format!("--with=replication-factor={nodes}")]);
@@ -190,6 +200,7 @@ fn main() -> ExitCode {
     let result = match &arguments.subcommand {
         Some(Subcommand::Emulate(arguments)) => arguments.run(),
         Some(Subcommand::Features(arguments)) => arguments.run(),
+        Some(Subcommand::Tables) => tables::write().map(|()| ExitCode::SUCCESS),
         None => compare(&arguments),
     };
     result.unwrap_or_else(|failure| {

@@ -36,7 +36,7 @@ pub const RATE: MetricColumn = MetricColumn {
     kind: Some(MetricKind::Rate),
     of: |round| Some(round.rate()),
 };
-const VOLUME: MetricColumn = MetricColumn {
+pub const VOLUME: MetricColumn = MetricColumn {
     name: "volume",
     unit: "MB/s",
     kind: None,
@@ -59,7 +59,7 @@ pub const BROKER_CPU: MetricColumn = MetricColumn {
     },
 };
 /// The disks cannot tell the records of several load machines apart.
-const WRITE_AMPLIFICATION: MetricColumn = MetricColumn {
+pub const WRITE_AMPLIFICATION: MetricColumn = MetricColumn {
     name: "disk bytes",
     unit: "per record byte",
     kind: Some(MetricKind::Disk),

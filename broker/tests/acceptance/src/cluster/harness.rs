@@ -197,6 +197,8 @@ pub struct Options {
     /// The S3 server whose bucket the Ringlog nodes use. They then choose their own cluster id, as
     /// a restore does.
     pub s3: Option<SocketAddr>,
+    /// The folder that the Ringlog nodes use as their bucket, in place of an S3 server.
+    pub bucket_folder: Option<PathBuf>,
     /// The size of a file system that only broker 1 gets. It needs [`sandbox::enter`].
     pub first_disk_bytes: Option<u64>,
 }
@@ -402,6 +404,9 @@ impl<'a> Cluster<'a> {
         command.extend(self.options.user.iter().flat_map(|it| words(it)).map(String::from));
         command.push(self.program());
         command.extend(flags.split(' ').map(String::from).chain(self.options.flags.clone()));
+        if let Some(folder) = &self.options.bucket_folder {
+            command.extend(["--remote-storage".into(), format!("file://{}", folder.display())]);
+        }
         command.extend(["--data-dir".into(), self.log_dirs(id).join(",")]);
         command.extend(self.settings(id).into_iter().flat_map(|it| ["--set".into(), it]));
         command
@@ -659,7 +664,7 @@ impl Cluster<'_> {
 
     /// Whether the brokers have a bucket.
     pub fn is_tiered(&self) -> bool {
-        self.options.s3.is_some()
+        self.options.s3.is_some() || self.options.bucket_folder.is_some()
     }
 
     /// The folder of all files of this run; the tools' working directory.

@@ -3,7 +3,9 @@
 //! `broker/docs/operating/upgrading.md`. A second cluster changes its version after kills.
 //!
 //! No acknowledged record may be lost or duplicated, and the replicas must have the same bytes.
-//! Without kills, no client may see an error.
+//! Without kills, no client may see an error. That cluster also has a bucket, schemas and a mirror.
+
+mod belongings;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,8 +13,9 @@ use std::time::Instant;
 
 use ringlog_testkit::process::Signal;
 use ringlog_testkit::workspace::Workspace;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, process};
 
+use self::belongings::Belongings;
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, comma_separated, require};
 use super::replicas::{self, Until};
 use super::workload::{ClientErrors, PROTOCOLS, Workload};
@@ -57,7 +60,15 @@ fn with_stops(
     new: &Path,
     promises: &mut Promises,
 ) -> Result<(), Failure> {
-    let mut cluster = found_cluster(workspace, old)?;
+    let bucket = TemporaryFolder::new(&std::path::absolute(workspace.work())?, "bucket")?;
+    let options = Options {
+        settings: belongings::SETTINGS.into(),
+        bucket_folder: Some(bucket.path().into()),
+        is_registry_open: true,
+        ..Options::default()
+    };
+    let mut cluster = found_cluster(workspace, old, options)?;
+    let mut belongings = Belongings::create(&mut cluster, old)?;
     let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
     for (part, program) in [("upgrade", new), ("rollback", old)] {
         promises.part = part;
@@ -66,8 +77,10 @@ fn with_stops(
             start_nodes(&mut cluster, &[id], program, promises)?;
             // Both versions must understand the metadata that the active controller writes now.
             cluster.create_topic(&format!("{part}-{id}"), "--partitions 2")?;
+            belongings.extend(&mut cluster)?;
             workload.await_progress(&mut cluster)?;
         }
+        belongings.report(promises);
         replicas::compare(&mut cluster, Until::HighWatermark, promises)?;
     }
     promises.part = "end";
@@ -86,7 +99,7 @@ fn with_kills(
     promises: &mut Promises,
 ) -> Result<(), Failure> {
     promises.part = "start";
-    let mut cluster = found_cluster(workspace, old)?;
+    let mut cluster = found_cluster(workspace, old, Options::default())?;
     let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
     // The prober moves partitions, which leaves their records in the journals of several shards.
     cluster.probe()?;
@@ -109,9 +122,13 @@ fn with_kills(
 }
 
 /// Starts a new cluster of three combined nodes that run `program`.
-fn found_cluster<'a>(workspace: &'a Workspace, program: &Path) -> Result<Cluster<'a>, Failure> {
+fn found_cluster<'a>(
+    workspace: &'a Workspace,
+    program: &Path,
+    options: Options,
+) -> Result<Cluster<'a>, Failure> {
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
-    let options = Options { program: Some(program.into()), ..Options::default() };
+    let options = Options { program: Some(program.into()), ..options };
     let cluster = Cluster::start(workspace, &topology, options)?;
     require_runs(&cluster, 1, program)?;
     Ok(cluster)
