@@ -6,12 +6,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { setDefaultCACertificates } from 'node:tls';
-import { pathToFileURL } from 'node:url';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 
 import { Broker, OUTPUT, run } from './brokers.js';
 import { launch } from './visitor.js';
 
 const RESULTS = new URL('../../../perf/results/', import.meta.url);
+const SAMPLE = new URL('../data/stored/loadgen-0.7.0.tar.gz', import.meta.url);
 const PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required';
 
 let browser;
@@ -36,10 +37,18 @@ async function open(t, folder, viewport) {
   return page;
 }
 
-for (const name of ['steady', 'keyed', 'full-load']) {
+const copyOf = (name) => (folder) =>
+  copyFileSync(new URL(`${name}/results.json`, RESULTS), join(folder, 'results.json'));
+const PAGES = {
+  steady: copyOf('steady'),
+  'full-load': copyOf('full-load'),
+  search: (folder) => run('tar', ['-xzf', fileURLToPath(SAMPLE), '-C', folder]),
+};
+
+for (const [name, fill] of Object.entries(PAGES)) {
   test(`the first screen of ${name} has the verdicts and the p99.9`, async (t) => {
     const folder = temporaryFolder(t);
-    copyFileSync(new URL(`${name}/results.json`, RESULTS), join(folder, 'results.json'));
+    await fill(folder);
     await run('ringlog-loadgen', ['page', folder]);
     for (const [width, height] of [[390, 844], [1280, 720]]) {
       const page = await open(t, folder, { width, height });
