@@ -269,16 +269,28 @@ fn rounds_that_vary_too_much_get_no_verdict_and_their_own_exit_code() {
     assert!(std::fs::read(&path).unwrap() == page, "the results make the same page again");
 }
 
-/// `broker/tests/data/stored/README.md` says how the stored results were made.
-#[test]
-fn the_results_of_release_0_6_0_make_a_page() {
+/// The page of a release's results. `broker/tests/data/stored/README.md` says how they were made.
+fn page_of(release: &str) -> String {
     let site = Site::new();
     let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../broker/tests/data/stored");
     let mut tar = Command::new("tar");
-    tar.args(["-xzf", &format!("{stored}/loadgen-0.6.0.tar.gz")]).current_dir(site.1.path());
+    tar.args(["-xzf", &format!("{stored}/loadgen-{release}.tar.gz")]).current_dir(site.1.path());
     assert!(tar.status().unwrap().success());
     output(site.start("page ."), 0);
-    let page = std::fs::read_to_string(site.1.path().join("index.html")).unwrap();
+    std::fs::read_to_string(site.1.path().join("index.html")).unwrap()
+}
+
+#[test]
+fn the_results_of_release_0_7_0_make_a_page() {
+    let page = page_of("0.7.0");
+    for text in ["durability=synced", r#""broker_cores":0."#, r#""errors":0"#] {
+        assert_has(&page, text);
+    }
+}
+
+#[test]
+fn the_results_of_release_0_6_0_make_a_page() {
+    let page = page_of("0.6.0");
     // These are a configuration, its rate at full load, its p99, and a step of its search.
     for text in ["durability=synced", "728,000", "27.2", "631,000"] {
         assert_has(&page, text);

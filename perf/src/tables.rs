@@ -26,16 +26,15 @@ type ResultRow = (&'static str, &'static str, Figure, &'static str);
 
 const STEADY: &str = "`keyed` at 40,000 messages a second";
 /// The README repeats the first [`HEADLINES`] of them.
-const RESULTS: [ResultRow; 13] = [
+const RESULTS: [ResultRow; 12] = [
     ("full-load", "keyed", Figure::Written, "`keyed` at full load"),
     ("steady", "keyed", Figure::P99, STEADY),
     ("full-load", "replay", Figure::Read, "`replay`: consumers on the same machine"),
-    ("production", "production", Figure::Written, "`production`: 3 nodes, TLS and 2 groups"),
+    ("full-load", "perf/workloads/keyed-3-groups.toml", Figure::Read, "`keyed` with 3 groups"),
     ("steady", "keyed", Figure::P999, STEADY),
     ("full-load", "single", Figure::Written, "`single`: no lingering"),
     ("full-load", "wide", Figure::Written, "`wide`: 1,000 busy partitions"),
     ("full-load", "zstd", Figure::Written, "`zstd`: compressed batches"),
-    ("full-load", "perf/workloads/keyed-3-groups.toml", Figure::Read, "`keyed` with 3 groups"),
     ("full-load", "perf/workloads/sticky-8-groups.toml", Figure::Read, "`sticky` with 8 groups"),
     ("full-load", "perf/workloads/replay-9g.toml", Figure::Read, "`replay` of 9 GiB"),
     ("tuned", "keyed", Figure::Written, "`keyed` on a host that is tuned for Kafka"),
