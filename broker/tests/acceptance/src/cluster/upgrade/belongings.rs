@@ -1,5 +1,5 @@
 //! What a cluster has beside its logs: a tiered topic, the schemas of its records, and a mirror.
-//! Each gets something new whenever a node has changed its version, and must still have all the rest.
+//! Each gets something new whenever a node has changed its version, and must keep all the rest.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
