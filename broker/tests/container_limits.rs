@@ -148,5 +148,6 @@ fn another_program_gets_the_spare_memory_of_a_stopped_broker_and_no_record_chang
     broker.signal(Signal::CONT).unwrap();
 
     spare_memory::check(&mut client, &topic, end - 200..end);
-    assert!(broker.metrics().sum("ringlog_spare_memory_misses_total", &[]) > 0.0);
+    let misses = || broker.metrics().sum("ringlog_spare_memory_misses_total", &[]);
+    wait_until("the count of the lost pages", || misses() > 0.0);
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::common::client::{Client, Topic};
 use crate::common::process::{Launch, Process};
 use crate::common::records::{batch, values};
-use crate::common::wait_until;
+use crate::common::{eventually, wait_until};
 
 const VALUE_BYTES: usize = 1_000_000;
 
@@ -51,9 +51,12 @@ fn records_beyond_the_memory_are_served_without_the_disk_until_their_topic_is_de
     let topic = client.create("t", 1);
     let end = fill(&broker, &mut client, &topic, 64);
     check(&mut client, &topic, end - 60..end);
-    let metrics = broker.metrics();
+    // The broker repeats its last page for a moment, and that is from before the reads.
+    let metrics = eventually("the reads from spare memory", || {
+        let page = broker.metrics();
+        (page.sum("ringlog_spare_memory_served_bytes_total", &[]) > 20e6).then_some(page)
+    });
     assert_eq!(metrics.sum("ringlog_disk_bytes_total", &[("op", "read")]), 0.0);
-    assert!(metrics.sum("ringlog_spare_memory_served_bytes_total", &[]) > 20e6);
 
     client.delete("t");
     wait_until("spare memory to be empty", || spare_bytes(&broker) == 0.0);
