@@ -51,7 +51,7 @@ fn records_beyond_the_memory_are_served_without_the_disk_until_their_topic_is_de
     let topic = client.create("t", 1);
     let end = fill(&broker, &mut client, &topic, 64);
     check(&mut client, &topic, end - 60..end);
-    // The broker repeats its last page for a moment, and that is from before the reads.
+    // The broker caches its page of metrics, so the first one may be from before the reads.
     let metrics = eventually("the reads from spare memory", || {
         let page = broker.metrics();
         (page.sum("ringlog_spare_memory_served_bytes_total", &[]) > 20e6).then_some(page)

@@ -132,10 +132,10 @@ fn features() -> Result<String, Failure> {
     let ratios = compared.iter().map(|row| bare(row, "ratio").parse());
     let ratios = ratios.collect::<Result<Vec<f64>, _>>()?;
     let mut text = format!(
-        "Kafka has {} of the {} rows. Ringlog needs at most half of Kafka's CPU time in {} of \
-         them, and more than Kafka in {}. The median ratio is {}.\nIn {} rows, ten times the size \
-         costs over 12 times the time or the memory. Beside {}, a producer on the same shard has a \
-         p99 above 20 ms.\n\n",
+        "{} of the {} cases also run on Kafka. Ringlog needs at most half of Kafka's CPU time in \
+         {} of them, and more than Kafka in {}. The median ratio is {}.\nIn {} cases, ten times \
+         the size costs over 12 times the time or the memory. During {} cases, a producer on the \
+         same shard has a p99 above 20 ms.\n\n",
         compared.len(),
         rows.len(),
         compared.len() - misses(&["ratio"]),
