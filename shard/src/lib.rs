@@ -41,6 +41,7 @@ pub mod locked_memory;
 mod mailbox;
 pub mod net;
 mod output;
+mod output_first;
 pub mod panics;
 pub mod placement;
 pub mod probe;

@@ -665,8 +665,8 @@ impl<M> Reactor<M> {
         self.deferred.pausing = pausing;
     }
 
-    /// Starts this turn's receives into receive chunks.
-    pub(crate) fn start_chunk_receives(&mut self) {
+    /// Starts this turn's receives into receive chunks, and returns whether they fill the turn.
+    pub(crate) fn start_chunk_receives(&mut self) -> bool {
         let mut expected_bytes = 0;
         while expected_bytes < CHUNK_BYTES_PER_TURN
             && let Some(conn) = self.deferred.chunk_receives.pop_front()
@@ -683,6 +683,7 @@ impl<M> Reactor<M> {
                 self.arm(conn);
             }
         }
+        expected_bytes >= CHUNK_BYTES_PER_TURN
     }
 
     /// Restarts receives that ran out of buffers, a few per turn, the oldest first.

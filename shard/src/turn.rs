@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use crate::buf::ReceiveChunk;
 use crate::conn::{Conn, ConnPhase, ReceiveState, SendPath};
 use crate::load::{LoadMeter, ShardActivity};
+use crate::output_first::OutputFirst;
 use crate::reactor::{ListeningSocket, Reactor};
 use crate::seam::{self, Ring, RingBuffer, Socket};
 use crate::secure::{self, PlaintextSink};
@@ -59,6 +60,9 @@ pub(crate) struct Shard<S: Service> {
     pub(crate) meter: LoadMeter,
     /// The bytes that all connections have received in this turn.
     received_bytes: usize,
+    output_first: OutputFirst,
+    /// Whether the last receives into receive chunks were as many as one turn may start.
+    are_chunk_receives_queued: bool,
 }
 
 impl<S: Service> Shard<S> {
@@ -74,6 +78,8 @@ impl<S: Service> Shard<S> {
             refused: 0,
             refusal_logged: None,
             received_bytes: 0,
+            output_first: OutputFirst::default(),
+            are_chunk_receives_queued: false,
         }
     }
 
@@ -149,8 +155,7 @@ impl<S: Service> Shard<S> {
         self.reactor.run_handshakes();
         self.reactor.stop_paused();
         self.reactor.flush_output(std::mem::take(&mut self.received_bytes));
-        self.reactor.rearm_starved();
-        self.reactor.start_chunk_receives();
+        self.start_receives();
         let Reactor { bus, ring, counts, sockets_to_close, .. } = &mut self.reactor;
         // A sleeping shard is woken once for all messages of this turn.
         bus.wake_receivers(|descriptor| {
@@ -163,6 +168,18 @@ impl<S: Service> Shard<S> {
             ring.close(socket);
         }
         Ok(())
+    }
+
+    /// Starts the receives that have waited for their turn, unless output comes first.
+    #[inline]
+    fn start_receives(&mut self) {
+        let defers = self.output_first.defers_input();
+        if !defers {
+            self.reactor.rearm_starved();
+        }
+        if !defers || !self.are_chunk_receives_queued {
+            self.are_chunk_receives_queued = self.reactor.start_chunk_receives();
+        }
     }
 
     /// Whether the next turn would find something; no system call.
@@ -425,6 +442,9 @@ impl<S: Service> Shard<S> {
         let dead = found.phase == ConnPhase::Dead;
         if let (Ok(bytes), Some(mut rest)) = (&result, batch) {
             rest.advance(*bytes);
+            if rest.bytes() > 0 || found.has_output() {
+                self.output_first.note_continued(*bytes);
+            }
             if rest.bytes() > 0 && !dead {
                 return found.send(&mut reactor.ring, conn, rest, path);
             }

@@ -40,8 +40,8 @@ const STANDSTILL_GOALS: u32 = 8;
 /// A volume is behind once writes have waited for this long. Many logs can be due at the same time
 /// even if it keeps up.
 const BEHIND_AFTER: Duration = Duration::from_millis(500);
-/// While a shard writes, no read starts once this many bytes are being read. A commit then waits
-/// for about one fetch of Kafka's default size, and small reads still overlap.
+/// Beside commits, no read starts once this many bytes are being read. A commit then waits for
+/// about one fetch of Kafka's default size, and small reads still overlap.
 const READING_BYTES_MAX: usize = 512 << 10;
 /// A shard counts as writing for this long after a write: more than a steady producer's linger.
 const WRITING_SPAN: Duration = Duration::from_millis(100);
@@ -352,7 +352,7 @@ impl<T> IoScheduler<T> {
             IoClass::Commit => in_flight(class) < COMMITS_MAX,
             IoClass::Behind | IoClass::CatchUp => true,
             IoClass::Load | IoClass::Read => {
-                in_flight(IoClass::Load) + in_flight(IoClass::Read) < READING_BYTES_MAX
+                in_flight(IoClass::Load) + in_flight(IoClass::Read) < self.reading_bytes_max(now)
                     || !self.is_writing(now)
             }
             // The background thread may be starved of CPU, so its jobs use no capacity that other
@@ -366,6 +366,18 @@ impl<T> IoScheduler<T> {
             && begun_at.is_some_and(|at| now < at + WAIT_MAX);
         let earliest = if yields { self.next_poll(now) } else { now };
         has_capacity.then(|| earliest.max(paused_until.map_or(now, |it| it.min(since + WAIT_MAX))))
+    }
+
+    /// How many bytes may be being read while the shard writes. A full shard sees its completions
+    /// only once in a long turn, in which it starts many writes. With one read in each turn, a
+    /// consumer that has left the cache would never catch up.
+    fn reading_bytes_max(&self, now: Instant) -> usize {
+        let commits = &self.accounts[IoClass::Commit as usize];
+        if commits.in_flight > 0 || commits.ended_at.is_some_and(|at| now < at + WRITING_SPAN) {
+            return READING_BYTES_MAX;
+        }
+        let factor = (IoClass::Read.share() / IoClass::Behind.share()) as usize;
+        READING_BYTES_MAX.max(factor * self.accounts[IoClass::Behind as usize].in_flight)
     }
 
     /// Notes that the shard writes records, to a segment or to a journal.

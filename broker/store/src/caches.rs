@@ -10,15 +10,16 @@
 //! thread fills that hole with new pages, or the shard takes the pages of other spare records.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use ringlog_budgets::account::MemoryCategory;
 use ringlog_metrics::DiskOpCategory;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::LARGE_PAGE_BYTES;
+use ringlog_storage::ReadPlan;
 
 use crate::context::Context;
-use crate::files::read::{READ_BYTES_MAX, READING_SHARE};
+use crate::files::misses::MISS_COUNTS_FOR;
+use crate::files::read::{ColdRead, READ_BYTES_MAX, READING_SHARE};
 use crate::message::StoreMessage;
 use crate::replica::LocalReplica;
 
@@ -26,12 +27,9 @@ use crate::replica::LocalReplica;
 /// fraction of a second, and small brokers often share their machine.
 pub const SMALL_POOL_BYTES: usize = 256 << 20;
 
-/// While consumers miss the cache, written records may take one in this many bytes of the pool,
-/// even if that costs page faults.
+/// While consumers miss the cache, written records may take up to one in this many bytes of the
+/// pool, even if that costs page faults.
 const BUSY_SHARE: usize = 4;
-
-/// How long a read from the disk counts as a sign that the cache is too small.
-const MISS_COUNTS_FOR: Duration = Duration::from_secs(60);
 
 /// With spare memory, 1/16 of the pool is kept free, so that the pre-faulting thread can work
 /// ahead.
@@ -97,28 +95,31 @@ fn recycle_spare_memory(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) {
 }
 
 /// Evicts written records until `bytes` of pre-faulted memory are free. It always keeps
-/// [`SMALL_POOL_BYTES`] of them, or [`BUSY_SHARE`] of the pool if somebody has recently had to read
-/// from the disk.
+/// [`SMALL_POOL_BYTES`] of them, and as many more as were lately read from the disk, up to
+/// [`BUSY_SHARE`] of the pool. So the page faults cost about what the misses have cost already.
 ///
 /// Pre-faulted memory runs out only if the core has no idle time. A shard that then takes the page
 /// faults itself writes at 0.4 of its rate on a virtual machine (`perf/DECISIONS.md`).
 pub fn avoid_page_faults(cx: &mut Context<'_, impl StoreMessage>, bytes: usize) {
     recycle_spare_memory(cx, bytes);
-    let has_missed = cx.disk.read_at.is_some_and(|at| cx.reactor.now() < at + MISS_COUNTS_FOR);
+    let missed = cx.disk.misses.bytes(cx.reactor.now());
     let pool = cx.reactor.pool();
-    let wanted = if has_missed { pool.budget_bytes() / BUSY_SHARE } else { 0 };
-    let kept = SMALL_POOL_BYTES.max(wanted) + cx.logs.held_bytes as usize;
+    let growth_max = (pool.budget_bytes() / BUSY_SHARE).saturating_sub(SMALL_POOL_BYTES);
+    let kept = SMALL_POOL_BYTES + missed.min(growth_max) + cx.logs.held_bytes as usize;
     while !pool.has_touched_capacity(bytes)
         && pool.used_bytes() - pool.reading_bytes() > kept
         && cx.logs.evict_oldest(|_, _| {})
     {}
 }
 
-/// Notes that a read of a log needs the disk. A read of records begins at an `offset`.
-pub fn note_miss(cx: &mut Context<'_, impl StoreMessage>, log_key: LogKey, offset: Option<i64>) {
+/// Notes that the caches cannot serve the next step of a read.
+pub fn note_miss(cx: &mut Context<'_, impl StoreMessage>, read: &ColdRead) {
+    if let ReadPlan::Disk(plan) = &read.plan {
+        cx.disk.misses.note(cx.reactor.now(), plan.bytes);
+    }
     let now = Some(cx.reactor.now());
-    cx.disk.read_at = now;
-    let Some(replica) = cx.logs.get_mut(log_key) else { return };
+    let offset = read.start().map(|start| start.offset);
+    let Some(replica) = cx.logs.get_mut(read.log_key) else { return };
     replica.portable.read_at = now;
     let read_bytes = cx.counters.disk[DiskOpCategory::Read as usize].bytes;
     let saved_by = offset.and_then(|offset| replica.portable.scanned.note(offset, read_bytes));

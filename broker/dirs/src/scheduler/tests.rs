@@ -81,6 +81,27 @@ fn reads_are_bounded_only_beside_writes() {
 }
 
 #[test]
+fn reads_get_twice_the_bytes_of_the_writes_in_flight_unless_commits_run() {
+    for (writes, has_committed, expected) in [(0, false, 1), (2, false, 4), (2, true, 1)] {
+        let mut bench = Bench::new();
+        if has_committed {
+            let commit = bench.begin(Commit);
+            bench.end(commit, 1);
+        }
+        bench.queue.note_write(bench.now);
+        for _ in 0..writes {
+            bench.queue.begin(bench.now, Behind, MIB);
+        }
+        let mut reads = 0;
+        while bench.queue.ready_at(bench.now, Read, bench.now).is_some() {
+            bench.begin(Read);
+            reads += 1;
+        }
+        assert_eq!(reads, expected, "beside {writes} writes, has committed: {has_committed}");
+    }
+}
+
+#[test]
 fn a_class_pauses_only_beyond_its_share_and_for_more_urgent_ones() {
     let pause = |class, other, bytes, took| {
         let mut bench = Bench::new();

@@ -62,7 +62,7 @@ impl DiskReader {
     /// Takes the next step of a read.
     pub fn start_read(&mut self, cx: &mut Context<'_, impl StoreMessage>, read: ColdRead) {
         let Some(read) = self.share(cx, read) else { return };
-        caches::note_miss(cx, read.log_key, read.start().map(|start| start.offset));
+        caches::note_miss(cx, &read);
         match &read.plan {
             ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX && read.start().is_none() => {
                 let plan = plan.clone();

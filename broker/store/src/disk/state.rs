@@ -15,6 +15,7 @@ use ringlog_storage::journal::{self, JournalFences};
 
 use crate::files::deleted_files::DeletedFiles;
 use crate::files::handles::FileHandles;
+use crate::files::misses::CacheMisses;
 use crate::files::read::{ColdRead, ReadRecipient};
 use crate::files::read_cache::ReadCache;
 use crate::message::CompletedJob;
@@ -89,8 +90,8 @@ pub struct DiskState<M> {
     /// Since the last commit, memory was needed and no cache had any to give.
     pub is_short_of_memory: bool,
     pub read_cache: ReadCache,
-    /// When records were last read from a disk.
-    pub read_at: Option<Instant>,
+    /// What has lately been read from the disk.
+    pub misses: CacheMisses,
     /// When records were last read from a disk again, although the pool could have kept them.
     pub reread_at: Option<Instant>,
     /// A read has found no memory since the last tick.
@@ -139,7 +140,7 @@ impl<M> DiskState<M> {
             dirs: DirIndex::enumerate(dirs).map(state).collect(),
             is_short_of_memory: false,
             read_cache: ReadCache::default(),
-            read_at: None,
+            misses: CacheMisses::default(),
             reread_at: None,
             has_delayed_reads: false,
             has_begun_reads: false,

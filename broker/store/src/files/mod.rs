@@ -3,6 +3,7 @@
 
 pub mod deleted_files;
 pub mod handles;
+pub mod misses;
 pub mod read;
 pub mod read_cache;
 pub mod scan;
