@@ -25,7 +25,7 @@ use crate::net::SocketReadiness;
 use crate::net::control::retry;
 use crate::net::dialer::DialTarget;
 use crate::net::link::BrokerLink;
-use crate::options::Acks;
+use crate::options::{Acks, RunOptions};
 use crate::verify::ack_log::AcknowledgedBatch;
 use crate::verify::stamp::MessageStamp;
 use crate::worker::{CHECK_INTERVAL, COORDINATOR, LoadClient, SILENCE_MAX, WorkerContext, token};
@@ -305,6 +305,10 @@ impl LoadClient for Producer {
             cx.shared.producers_running.fetch_sub(1, Ordering::Release);
         }
         Ok(())
+    }
+
+    fn may_wait(&self, options: &RunOptions) -> bool {
+        options.producing.rate == 0
     }
 
     fn link(&mut self, link: usize) -> &mut BrokerLink {

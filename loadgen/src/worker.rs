@@ -3,9 +3,13 @@
 //! A message must not be sent late. So if the next step is less than `--spin-micros` away, the loop
 //! polls without sleeping. While it spins, the loop yields its core to other work, such as the
 //! kernel's completion of the broker's writes. Otherwise it would measure delays that it causes.
+//!
+//! Producers at full load always have work. If each had its turn before the loop polled again, a
+//! consumer would read one socket's worth for every 50 producers, and fall behind on any broker. So
+//! those producers share a [`SLICE`] of each round, and the other clients get all that they need.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
@@ -32,6 +36,9 @@ use crate::verify::ack_log::AckLog;
 
 /// How often a worker looks for new leaders, for Ctrl-C and for the end of the run.
 const TICK: Nanos = 10 * MILLISECOND;
+/// How long the clients that [may wait](LoadClient::may_wait) work between two polls. They send
+/// about 1 MB in that time, which fits into a consumer's socket.
+const SLICE: Nanos = MILLISECOND / 2;
 /// How long a run that is stopped early waits for its requests in flight.
 const STOP_TIMEOUT: Nanos = 5 * SECOND;
 /// After this long without a response, a client asks whether its partitions have a new leader.
@@ -64,6 +71,10 @@ pub trait LoadClient {
         link: usize,
         ready: SocketReadiness,
     ) -> Result<(), Error>;
+    /// Whether none of the client's work is due at a certain time, so that others can go first.
+    fn may_wait(&self, _options: &RunOptions) -> bool {
+        false
+    }
     /// Whether the client has nothing left to do. That never changes back.
     fn is_finished(&self) -> bool;
     /// Ends the run, also after a failure. What is still open counts with its waiting time.
@@ -169,6 +180,13 @@ impl WorkerContext<'_> {
     }
 }
 
+/// What the loop has to do for a client.
+#[derive(Clone, Copy)]
+enum Work {
+    Step { client: usize },
+    Event { client: usize, link: usize, ready: SocketReadiness },
+}
+
 /// The event loop.
 pub struct Worker<'a> {
     index: usize,
@@ -178,6 +196,8 @@ pub struct Worker<'a> {
     /// The next step of each client. Other entries of `timers` are outdated.
     wakes: Vec<Nanos>,
     timers: BinaryHeap<Reverse<(Nanos, usize)>>,
+    /// The work of the clients that may wait, the oldest first.
+    postponed: VecDeque<Work>,
     /// The number of the second that is being measured.
     number: i64,
     collector: Sender<ClosedInterval>,
@@ -232,6 +252,7 @@ impl<'a> Worker<'a> {
             clients: Vec::new(),
             wakes: Vec::new(),
             timers: BinaryHeap::new(),
+            postponed: VecDeque::new(),
             number,
             collector,
             give_up_at: NEVER,
@@ -289,7 +310,9 @@ impl<'a> Worker<'a> {
                 tick_at = self.cx.now + TICK;
                 self.tick()?;
             }
-            let next = self.step_due()?;
+            self.step_due()?;
+            self.run_postponed()?;
+            let next = self.next_work_at();
             finished += self.clients[finished..].iter().take_while(|it| it.is_finished()).count();
             if finished == self.clients.len() || self.cx.now >= self.give_up_at {
                 return Ok(());
@@ -315,8 +338,7 @@ impl<'a> Worker<'a> {
         let split = |token: Token| (token.0 >> LINK_BITS, token.0 & COORDINATOR);
         if token != WAKER {
             let (client, link) = split(token);
-            self.clients[client].receive(&mut self.cx, link, ready)?;
-            return self.step(client);
+            return self.run_or_postpone(Work::Event { client, link, ready });
         }
         while let Ok((token, result)) = self.cx.dialer.results.try_recv() {
             let (client, link) = split(token);
@@ -324,6 +346,39 @@ impl<'a> Worker<'a> {
             self.step(client)?;
         }
         Ok(())
+    }
+
+    fn run_or_postpone(&mut self, work: Work) -> Result<(), Error> {
+        let (Work::Step { client } | Work::Event { client, .. }) = work;
+        if self.clients[client].may_wait(self.cx.options) {
+            self.postponed.push_back(work);
+            return Ok(());
+        }
+        self.run_work(work)
+    }
+
+    fn run_postponed(&mut self) -> Result<(), Error> {
+        let until = self.cx.now + SLICE;
+        while self.cx.now < until
+            && let Some(work) = self.postponed.pop_front()
+        {
+            self.run_work(work)?;
+            self.cx.read_clock();
+        }
+        Ok(())
+    }
+
+    fn run_work(&mut self, work: Work) -> Result<(), Error> {
+        match work {
+            Work::Step { client } => {
+                self.wakes[client] = NEVER;
+                self.step(client)
+            }
+            Work::Event { client, link, ready } => {
+                self.clients[client].receive(&mut self.cx, link, ready)?;
+                self.step(client)
+            }
+        }
     }
 
     fn step(&mut self, client: usize) -> Result<(), Error> {
@@ -342,20 +397,25 @@ impl<'a> Worker<'a> {
         (0..self.clients.len()).try_for_each(|client| self.step(client))
     }
 
-    /// Steps the clients whose time has come, and returns the time of the next step.
-    fn step_due(&mut self) -> Result<Nanos, Error> {
+    /// Steps the clients whose time has come.
+    fn step_due(&mut self) -> Result<(), Error> {
         let now = self.cx.now;
-        while let Some(&Reverse((at, client))) = self.timers.peek() {
-            if at > now {
-                return Ok(at);
-            }
+        while let Some(&Reverse((at, client))) = self.timers.peek()
+            && at <= now
+        {
             self.timers.pop();
             if self.wakes[client] == at {
-                self.wakes[client] = NEVER;
-                self.step(client)?;
+                self.run_or_postpone(Work::Step { client })?;
             }
         }
-        Ok(NEVER)
+        Ok(())
+    }
+
+    fn next_work_at(&self) -> Nanos {
+        if !self.postponed.is_empty() {
+            return self.cx.now;
+        }
+        self.timers.peek().map_or(NEVER, |Reverse((at, _))| *at)
     }
 
     fn close_seconds(&mut self) {

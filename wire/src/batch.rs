@@ -213,8 +213,10 @@ impl BatchHeader {
     pub fn sealed(mut self, body: &[u8]) -> BatchHeader {
         let length = i32::try_from(HEADER_BYTES - OVERHEAD_BYTES + body.len());
         self.batch_length = length.expect("a batch is limited below 2 GiB");
-        let head = crc32c::crc32c(&self.encode()[ATTRIBUTES_AT..]);
-        self.crc = crc32c::crc32c_append(head, body);
+        let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+        digest.update(&self.encode()[ATTRIBUTES_AT..]);
+        digest.update(body);
+        self.crc = digest.finalize() as u32;
         self
     }
 
