@@ -36,8 +36,8 @@ use crate::verify::ack_log::AckLog;
 
 /// How often a worker looks for new leaders, for Ctrl-C and for the end of the run.
 const TICK: Nanos = 10 * MILLISECOND;
-/// How long the clients that [may wait](LoadClient::may_wait) work between two polls. They send
-/// about 1 MB in that time, which fits into a consumer's socket.
+/// For how long after a poll the clients that [may wait](LoadClient::may_wait) begin steps. That is
+/// about the time of one full request, whose records fit into a consumer's socket.
 const SLICE: Nanos = MILLISECOND / 2;
 /// How long a run that is stopped early waits for its requests in flight.
 const STOP_TIMEOUT: Nanos = 5 * SECOND;
