@@ -1,20 +1,20 @@
-//! Lets a full shard serve the consumers that it has, before it takes in more records.
+//! Lets a full shard serve its consumers before it takes in more records.
 //!
 //! A turn receives about 2 MiB, and gives each connection one send of at most that size. So a
 //! consumer that reads all that a full shard receives would fall behind, however fast it is. Its
 //! records would leave the cache, and reading them from the disk would slow the shard further.
 //!
 //! So while input queues up, a turn that continues a long response receives nothing. The next turn
-//! then comes at once, and fills the sockets again. A slow consumer gets little from that, and
-//! costs little.
+//! then comes at once, and fills the sockets again. The socket of a slow consumer stays full,
+//! so such a consumer hardly delays the input.
 //!
 //! Invariant: queued input waits for at most [`TURNS_MAX`] turns in a row.
 
-/// Many sends fill only a part of a turn's limit, and a consumer gets nothing between two fetches.
-/// With 3 turns, it still falls behind.
+/// The most turns in a row that receive nothing. A consumer needs several for each turn of input,
+/// because a socket often takes only a part of a send, and gets nothing between two fetches.
 const TURNS_MAX: u32 = 7;
-/// Input waits no longer once the turns have sent this many bytes. Splicing them takes about as
-/// long as one turn of input, so many consumers with a backlog cannot crowd out the producers.
+/// After this many sent bytes, the shard receives again. So many consumers with a backlog cannot
+/// crowd out the producers. Splicing this much takes about as long as one turn of input.
 const BYTES_MAX: usize = 32 << 20;
 
 /// Decides in which turns queued input has to wait.

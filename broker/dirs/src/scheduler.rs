@@ -368,7 +368,7 @@ impl<T> IoScheduler<T> {
         has_capacity.then(|| earliest.max(paused_until.map_or(now, |it| it.min(since + WAIT_MAX))))
     }
 
-    /// How many bytes may be being read while the shard writes. A full shard sees its completions
+    /// The limit for the bytes of reads in flight while the shard writes. A full shard sees results
     /// only once in a long turn, in which it starts many writes. With one read in each turn, a
     /// consumer that has left the cache would never catch up.
     fn reading_bytes_max(&self, now: Instant) -> usize {
