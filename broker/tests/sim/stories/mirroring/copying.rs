@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use ringlog_metadata::mirror::{EPOCH_GAP, MirrorChange};
-use ringlog_shard::sim;
+use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{Batch, BatchHeader};
 
 use super::log::header_of;
 use super::source::Release::{self, Modern, WithoutTopicIds};
 use super::{Mirrored, TOPIC, tell};
+use crate::cluster::replicas::read_log;
 use crate::stories::health::assert_problems;
 use crate::stories::records::{ALL, record};
 use crate::stories::seconds;
@@ -229,6 +230,36 @@ fn a_diverged_copy_stays_stopped_when_the_source_has_lost_the_evidence() {
         mirrored.crash(&[1, 2, 3], sim::Crash::Kill, seconds(1)).await;
         mirrored.assert_stops("has lost records that the copy has", &copy).await;
     });
+}
+
+#[test]
+fn a_replica_that_ends_before_the_start_of_the_copy_begins_again_there() {
+    // The start lies between two batches, and inside one.
+    for start in [33, 34] {
+        tell(Modern, async move |mirrored| {
+            let Mirrored { story, source, .. } = &mirrored;
+            mirrored.create(&[]).await;
+            mirrored.await_copy().await;
+            let follower = story.leader(TOPIC) % 3 + 1;
+            story.broker(follower).crash(Crash::PowerLoss);
+            source.log(0).write(3);
+            sim::sleep(seconds(20)).await;
+            source.log(0).delete_before(start);
+            sim::sleep(seconds(3)).await;
+            story.launch(follower);
+            story.wait_for_isr(TOPIC, &[1, 2, 3]).await;
+            story.elect(TOPIC, follower).await;
+            sim::sleep(seconds(2)).await;
+
+            // The other replicas still have the deleted batches in their files.
+            assert_eq!(read_log(story.broker(follower), &format!("{TOPIC}-0"), 0).len(), 2);
+            assert_eq!(mirrored.stored(0).await.len(), 13);
+            let present = Vec::from_iter(source.log(0).batches_from(0).cloned());
+            assert_eq!(mirrored.try_read_from(0, start).await, Some(present));
+            let refusal = mirrored.fetch(0, start - 1).await.map(|data| data.error_code);
+            assert_eq!(refusal, Some(ErrorCode::OffsetOutOfRange));
+        });
+    }
 }
 
 #[test]

@@ -234,16 +234,35 @@ impl Mirrored {
         }
     }
 
-    /// The batches in the files of a partition, once all three replicas have the same.
+    /// The batches in the files of a partition, once all three replicas have the same. A replica
+    /// may lack those before the partition's start, because it does not fetch them again.
     async fn stored(&self, index: i32) -> Vec<Vec<u8>> {
         let name = format!("{TOPIC}-{index}");
         let of_broker = |id| {
             let log = read_log(self.story.broker(id), &name, 0);
             Vec::from_iter(log.into_values().map(|(_, bytes)| bytes))
         };
-        let are_equal = || of_broker(1) == of_broker(2) && of_broker(2) == of_broker(3);
-        self.story.wait_until("all replicas have the same bytes", are_equal).await;
-        of_broker(1)
+        let began = sim::elapsed();
+        loop {
+            let mut logs = [1, 2, 3].map(of_broker);
+            logs.sort_by_key(Vec::len);
+            let [shortest, middle, longest] = logs;
+            if longest.ends_with(&middle)
+                && middle.ends_with(&shortest)
+                && self.begins_after(index, &longest, longest.len() - shortest.len()).await
+            {
+                return longest;
+            }
+            assert!(sim::elapsed() < began + WAIT_MAX, "the replicas of {name} have other bytes");
+            sim::sleep(POLL).await;
+        }
+    }
+
+    /// Whether a partition's leader has deleted the first `count` of these batches.
+    async fn begins_after(&self, index: i32, batches: &[Vec<u8>], count: usize) -> bool {
+        let end_of = |count: usize| header_of(&batches[count - 1]).next_offset();
+        let is_later = |data: PartitionData| data.log_start_offset >= end_of(count);
+        count == 0 || self.fetch(index, end_of(batches.len())).await.is_some_and(is_later)
     }
 
     /// Asserts that the first partition has the source's present batches, and no others.
