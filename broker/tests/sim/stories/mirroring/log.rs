@@ -21,8 +21,6 @@ struct Written {
     /// Its bytes, and then those that compaction has made of them.
     versions: Vec<Vec<u8>>,
     is_compacted_away: bool,
-    /// Whether the start of the log has passed it.
-    is_deleted: bool,
 }
 
 #[derive(Default)]
@@ -56,13 +54,7 @@ impl SourceLog {
         self.present.insert(self.end, self.written.len());
         self.end = header_of(&batch).next_offset();
         let parent = self.last.replace(self.written.len());
-        let versions = vec![batch];
-        self.written.push(Written {
-            parent,
-            versions,
-            is_compacted_away: false,
-            is_deleted: false,
-        });
+        self.written.push(Written { parent, versions: vec![batch], is_compacted_away: false });
     }
 
     /// A batch of `count` records whose values no other batch has.
@@ -184,17 +176,6 @@ impl SourceLog {
         self.start = offset.clamp(self.start, self.end);
         let first = self.batches_from(self.start).next().map(|batch| header_of(batch).base_offset);
         self.present = self.present.split_off(&first.unwrap_or(self.end));
-        // Compaction may have removed a batch that the copy has, so `present` does not name all.
-        let mut next = self.last;
-        while let Some(written) = next.map(|index| &mut self.written[index]) {
-            written.is_deleted |= header_of(&written.versions[0]).next_offset() <= self.start;
-            next = written.parent;
-        }
-    }
-
-    /// Whether the start of the log has passed this batch.
-    pub fn has_deleted(&self, batch: &[u8]) -> bool {
-        self.find(batch).is_some_and(|index| self.written[index].is_deleted)
     }
 
     /// Removes some batches outside of transactions whose key has a later one, and some records of

@@ -69,9 +69,7 @@ async fn exercise(story: Story) {
         assert!(!is_planned || log.start == log.end || log.is_last(&copy), "records are missing");
         copied.extend(mirrored_batches(index, copy));
     }
-    let is_kept =
-        |(index, batch): &&PartitionBatch| !mirrored.source.log(*index).has_deleted(batch);
-    let lost = seen.borrow().difference(&copied).filter(is_kept).count();
+    let lost = seen.borrow().difference(&copied).count();
     assert_eq!(lost, 0, "batches that a consumer has seen are gone");
 }
 
