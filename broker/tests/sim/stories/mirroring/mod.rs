@@ -258,7 +258,7 @@ impl Mirrored {
         }
     }
 
-    /// Whether a partition's leader has deleted the first `count` of these batches.
+    /// Whether the partition's start lies after the first `count` of these batches.
     async fn begins_after(&self, index: i32, batches: &[Vec<u8>], count: usize) -> bool {
         let end_of = |count: usize| header_of(&batches[count - 1]).next_offset();
         let is_later = |data: PartitionData| data.log_start_offset >= end_of(count);
