@@ -19,6 +19,7 @@ use crate::image::{
     BrokerImage, ControllerImage, DIRECTORY_MIGRATING, Endpoint, FeatureRange, MetadataImage,
     PartitionImage, RESOURCE_GROUP, RESOURCE_TOPIC, TopicImage,
 };
+use crate::mirror::{self, MirrorTopic};
 use crate::{features, names};
 
 /// The leader id in a PartitionChange record that leaves the leader and its epoch unchanged.
@@ -366,11 +367,11 @@ impl MetadataImage {
     }
 
     fn count_topic_config(&mut self, name: &str, value: &str, change: isize) {
-        let counts = &mut self.indexes.topic_config_counts;
-        let key = (name.to_string(), trim(value).to_string());
-        match counts.get(&key).unwrap_or(&0).strict_add_signed(change) {
-            0 => counts.remove(&key),
-            count => counts.insert(key, count),
+        self.indexes.topic_config_counts.count((name.to_string(), trim(value).to_string()), change);
+        if name == mirror::TOPIC_SETTING
+            && let Some(MirrorTopic { mirror, phase, .. }) = mirror::decode(value)
+        {
+            self.indexes.mirror_topic_counts.count((mirror, phase), change);
         }
     }
 

@@ -19,6 +19,7 @@ use ringlog_wire::records::control::{self, KRaftVersionFeature, VoterEndpoint};
 
 use crate::access::acls::Acls;
 use crate::map::PersistentMap;
+use crate::mirror::TopicPhase;
 use crate::quota::ClientQuotas;
 use crate::security::SecurityImage;
 use crate::{broker_config, names};
@@ -100,6 +101,8 @@ pub(crate) struct ImageIndexes {
     pub moving: PersistentMap<(Uuid, i32), ()>,
     /// How many topics set a config to a value, by the config's name and the trimmed value.
     pub topic_config_counts: PersistentMap<(String, String), usize>,
+    /// How many topics a mirror has in a phase, by the mirror's name and the phase.
+    pub mirror_topic_counts: PersistentMap<(String, TopicPhase), usize>,
 }
 
 /// A topic.

@@ -36,6 +36,16 @@ impl<K: Ord, V> PersistentMap<K, V> {
     }
 }
 
+impl<K: Ord> PersistentMap<K, usize> {
+    /// Adds `change` to the count of `key`. A count of 0 has no entry.
+    pub fn count(&mut self, key: K, change: isize) {
+        match self.get(&key).unwrap_or(&0).strict_add_signed(change) {
+            0 => self.remove(&key),
+            count => self.insert(key, count),
+        }
+    }
+}
+
 impl<K: Ord, V> Default for PersistentMap<K, V> {
     fn default() -> Self {
         PersistentMap(RedBlackTreeMapSync::new_sync())

@@ -125,8 +125,7 @@ impl Supervisor {
             .agents
             .retain(|name, _| self.running.contains_key(name));
         for (name, mirror) in mirrors {
-            let topics = image.topics_of_mirror(&name);
-            let count = |phase| topics.values().filter(|topic| topic.phase == phase).count();
+            let count = |phase| image.mirror_topic_count(&name, phase);
             let seen = (mirror, count(TopicPhase::Draining));
             match self.running.get_mut(&name) {
                 // The operator waits for the effect of a command.

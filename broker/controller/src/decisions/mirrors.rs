@@ -49,10 +49,11 @@ fn refuse<T>(code: ErrorCode, text: impl Display) -> Result<T, MetadataError> {
     Err(MetadataError::new(code, text))
 }
 
-/// A mirror and its topics, as a decision finds them.
+/// A mirror, as a decision finds it.
 struct ExistingMirror<'a> {
     name: &'a str,
     mirror: Mirror,
+    /// Only the [topics that the change can affect](Controller::affected_topics).
     topics: BTreeMap<String, MirrorTopic>,
 }
 
@@ -76,7 +77,7 @@ impl Controller {
         }
         let mut records = match change {
             MirrorChange::Create(options) => self.create_mirror(name, options, ids())?,
-            _ => self.change_mirror(wall_ms, self.existing_mirror(name)?, change, ids)?,
+            _ => self.change_mirror(wall_ms, self.existing_mirror(name, change)?, change, ids)?,
         };
         records.retain(|record| self.has_effect(record));
         if records.is_empty() {
@@ -99,12 +100,55 @@ impl Controller {
         present.and_then(|settings| settings.get(&config.name)) != config.value.as_ref()
     }
 
-    fn existing_mirror<'a>(&self, name: &'a str) -> Result<ExistingMirror<'a>, MetadataError> {
+    fn existing_mirror<'a>(
+        &self,
+        name: &'a str,
+        change: &MirrorChange,
+    ) -> Result<ExistingMirror<'a>, MetadataError> {
         let Some(mirror) = self.image().mirrors().remove(name) else {
             let text = "The mirror does not exist. `ringlog mirror list` shows all mirrors.";
             return refuse(ErrorCode::ResourceNotFound, text);
         };
-        Ok(ExistingMirror { name, mirror, topics: self.image().topics_of_mirror(name) })
+        Ok(ExistingMirror { name, mirror, topics: self.affected_topics(name, change) })
+    }
+
+    /// The topics of the mirror `name` whose state `change` can affect. An agent sends changes for
+    /// each topic, so decoding the state of all topics for those would take quadratic time.
+    fn affected_topics(&self, name: &str, change: &MirrorChange) -> BTreeMap<String, MirrorTopic> {
+        let image = self.image();
+        let topic = match change {
+            MirrorChange::Follow { topic, .. } => Some(topic.name.as_str()),
+            MirrorChange::Progress(TopicProgress { id, .. })
+            | MirrorChange::Diverged { id, .. }
+            | MirrorChange::Finish(id) => self.find_topic(id).map(|topic| &*topic.name),
+            MirrorChange::Create(_)
+            | MirrorChange::Alter(_)
+            | MirrorChange::Pause
+            | MirrorChange::Check { .. }
+            | MirrorChange::Checked(_)
+            | MirrorChange::ImportUsers(_)
+            | MirrorChange::ReserveSchemaIds(_) => None,
+            MirrorChange::Resume
+            | MirrorChange::SkipLost(_)
+            | MirrorChange::Retry(_)
+            | MirrorChange::Promote { .. }
+            | MirrorChange::Failover(_)
+            | MirrorChange::Seal(_)
+            | MirrorChange::Delete { .. } => return image.topics_of_mirror(name),
+        };
+        let mut topics = BTreeMap::new();
+        if let Some(topic) = topic
+            && let Some(state) = image.mirror_topic(topic)
+            && state.mirror == name
+        {
+            topics.insert(topic.to_string(), state);
+        }
+        topics
+    }
+
+    /// The topic whose id has this text.
+    fn find_topic(&self, id: &str) -> Option<&TopicImage> {
+        Some(self.image().topic(id.parse().ok()?)?)
     }
 
     fn create_mirror(&self, name: &str, options: &MirrorOptions, random: Uuid) -> Decision {
@@ -231,9 +275,8 @@ impl Controller {
         existing: &'a mut ExistingMirror<'_>,
         id: &str,
     ) -> Result<(&TopicImage, &'a mut MirrorTopic), MetadataError> {
-        let topic = id.parse().ok().and_then(|id| self.image().topic(id));
-        let found =
-            topic.and_then(|topic| Some((&**topic, existing.topics.get_mut(&*topic.name)?)));
+        let topic = self.find_topic(id);
+        let found = topic.and_then(|topic| Some((topic, existing.topics.get_mut(&*topic.name)?)));
         found.ok_or(MetadataError::new(ErrorCode::UnknownTopicId, "The topic was deleted."))
     }
 
@@ -312,7 +355,7 @@ impl Controller {
         if cluster_id.len().max(id_bytes) > WORD_BYTES_MAX || names::is_internal(&source.name) {
             return refuse(ErrorCode::InvalidRequest, "It has an invalid id, or is internal.");
         }
-        self.check_size(&existing, source)?;
+        self.check_size(existing.name, source)?;
         let mut records = vec![mirror_record(existing.name, Some(&existing.mirror))];
         match existing.topics.get(&source.name) {
             None => self.add_mirror_topic(wall_ms, &existing, source, ids, &mut records)?,
@@ -329,22 +372,37 @@ impl Controller {
     }
 
     /// Keeps a source from filling this cluster with more partitions than its brokers can open.
-    fn check_size(
-        &self,
-        existing: &ExistingMirror<'_>,
-        source: &TopicOfSource,
-    ) -> Result<(), MetadataError> {
+    fn check_size(&self, name: &str, source: &TopicOfSource) -> Result<(), MetadataError> {
         self.check_partition_count(source.epochs.len() as i64)?;
-        let others = existing.topics.keys().filter(|name| **name != source.name);
+        let total_max = PARTITIONS_PER_BROKER_MAX * self.image().brokers.len();
+        // The mirror has no more partitions than the cluster, whose number is known.
+        if source.epochs.len() + self.image().partition_count() <= total_max {
+            return Ok(());
+        }
+        let topics = self.image().topics_of_mirror(name);
+        let others = topics.keys().filter(|name| **name != source.name);
         let others = others.filter_map(|name| self.image().topic_named(name));
         let total = source.epochs.len() + others.map(|topic| topic.partitions.len()).sum::<usize>();
-        if total > PARTITIONS_PER_BROKER_MAX * self.image().brokers.len() {
+        if total > total_max {
             let text = format!(
                 "A mirror has up to {PARTITIONS_PER_BROKER_MAX} partitions for each broker."
             );
             return refuse(ErrorCode::PolicyViolation, text);
         }
         Ok(())
+    }
+
+    /// The phase in which a new topic of the mirror begins.
+    fn first_phase(&self, existing: &ExistingMirror<'_>) -> Result<TopicPhase, MetadataError> {
+        if !existing.mirror.is_ending {
+            return Ok(TopicPhase::Copying);
+        }
+        // A topic that appears while the whole mirror drains is promoted with the others.
+        let draining = self.image().mirror_topic_count(existing.name, TopicPhase::Draining);
+        if existing.mirror.is_draining || draining > 0 {
+            return Ok(TopicPhase::Draining);
+        }
+        refuse(ErrorCode::InvalidRequest, "The mirror has ended.")
     }
 
     fn add_mirror_topic(
@@ -355,14 +413,7 @@ impl Controller {
         ids: &mut dyn FnMut() -> Uuid,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), MetadataError> {
-        // A topic that appears while the whole mirror drains is promoted with the others.
-        let is_draining = existing.mirror.is_draining
-            || existing.topics.values().any(|topic| topic.phase == TopicPhase::Draining);
-        let phase = match (existing.mirror.is_ending, is_draining) {
-            (false, _) => TopicPhase::Copying,
-            (true, true) => TopicPhase::Draining,
-            (true, false) => return refuse(ErrorCode::InvalidRequest, "The mirror has ended."),
-        };
+        let phase = self.first_phase(existing)?;
         let settings = mirror::followed_settings(source.settings.as_ref());
         let configs = settings.iter().map(|(name, value)| CreatableTopicConfig {
             name: name.clone(),

@@ -221,7 +221,7 @@ impl MirrorTopic {
     }
 }
 
-fn decode<T: DeserializeOwned>(value: &str) -> Option<T> {
+pub(crate) fn decode<T: DeserializeOwned>(value: &str) -> Option<T> {
     serde_json::from_str(value).ok()
 }
 
@@ -279,7 +279,13 @@ impl MetadataImage {
         decode(self.topic_config(topic, TOPIC_SETTING)?)
     }
 
-    /// The topics of the mirror `name`, by their names.
+    /// How many topics of the mirror `name` are in this phase.
+    pub fn mirror_topic_count(&self, name: &str, phase: TopicPhase) -> usize {
+        self.indexes.mirror_topic_counts.get(&(name.to_string(), phase)).copied().unwrap_or(0)
+    }
+
+    /// The topics of the mirror `name`, by their names. This decodes the states of all mirrors'
+    /// topics, so it is too slow for work that is repeated for each topic.
     pub fn topics_of_mirror(&self, name: &str) -> BTreeMap<String, MirrorTopic> {
         let of_topics = self.configs.range((RESOURCE_TOPIC, String::new())..);
         let mut topics = BTreeMap::new();

@@ -5,6 +5,7 @@
 //! later Metadata response gives a new one. So the source's topic id is checked after each error.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use ringlog_client_core::Leader;
@@ -75,8 +76,10 @@ pub struct CopiedPartitions {
     /// By the ids of this cluster's topics.
     pub topics: BTreeMap<Uuid, CopiedTopic>,
     pub partitions: BTreeMap<TopicPartition, CopiedPartition>,
-    /// The earliest time at which a partition without a route may get one.
-    pub retry_at: Option<Instant>,
+    /// The topics with partitions that wait for a route, each with the earliest time for one.
+    waiting: BTreeMap<Uuid, Instant>,
+    /// The earliest of those times.
+    retry_at: Option<Instant>,
     /// The partitions that have lost their route since their fetchers were last told.
     pub unrouted: Vec<(FetcherId, TopicPartition)>,
 }
@@ -152,6 +155,26 @@ impl CopiedPartitions {
         }
     }
 
+    /// Takes the `state` of a topic whose settings have changed. It is `None` if the topic or its
+    /// mirror was deleted. This visits no other topic, because a mirror changes them one by one.
+    pub fn reconfigure_topic(&mut self, cx: &Context<'_>, id: Uuid, state: Option<MirrorTopic>) {
+        self.drop_ended(cx.logs, id);
+        let (Some(topic), Some(new)) = (self.topics.get_mut(&id), state) else { return };
+        let mut changed = Vec::new();
+        for (topic_partition, _) in self.partitions.range(partitions_of(id)) {
+            let index = topic_partition.index;
+            if topic.state.phase.copies() != new.phase.copies()
+                || topic.state.divergence(index) != new.divergence(index)
+            {
+                changed.push(*topic_partition);
+            }
+        }
+        topic.state = new;
+        for topic_partition in changed {
+            self.interrupt(cx, topic_partition);
+        }
+    }
+
     /// Takes a partition's route away, because the mirror or the state of its topic has changed.
     pub fn interrupt(&mut self, cx: &Context<'_>, topic_partition: TopicPartition) {
         if let Some(copied) = self.partitions.get_mut(&topic_partition)
@@ -172,12 +195,33 @@ impl CopiedPartitions {
 
     /// Takes a partition away from its fetcher, until `retry_at` at least.
     pub fn unroute(&mut self, topic_partition: TopicPartition, retry_at: Instant) {
+        let of_topic = self.waiting.entry(topic_partition.topic).or_insert(retry_at);
+        *of_topic = retry_at.min(*of_topic);
         self.retry_at = Some(self.retry_at.map_or(retry_at, |at| at.min(retry_at)));
         let Some(copied) = self.partitions.get_mut(&topic_partition) else { return };
         copied.retry_at = retry_at;
         if let Some(route) = copied.route.take() {
             self.unrouted.push((route.fetcher, topic_partition));
         }
+    }
+
+    /// The earliest time at which a partition without a route may get one.
+    pub fn retry_at(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// The topics with partitions that wait for a route.
+    pub fn waiting_topics(&self) -> BTreeSet<Uuid> {
+        self.waiting.keys().copied().collect()
+    }
+
+    /// Ends the wait of these topics, and returns their partitions. Each that is to wait on must be
+    /// [unrouted](CopiedPartitions::unroute) again.
+    pub fn end_wait(&mut self, topics: &BTreeSet<Uuid>) -> Vec<TopicPartition> {
+        self.waiting.retain(|id, _| !topics.contains(id));
+        self.retry_at = self.waiting.values().min().copied();
+        let partitions = topics.iter().flat_map(|id| self.partitions.range(partitions_of(*id)));
+        partitions.map(|(topic_partition, _)| *topic_partition).collect()
     }
 
     /// Notes a problem, and has the partition tried again later.
@@ -349,7 +393,9 @@ impl CopiedPartitions {
 
     /// Drops the partitions that this shard no longer copies, and reports on the others.
     pub fn tick(&mut self, cx: &mut Context<'_>, reports: &mut Vec<PartitionReport>) {
-        self.drop_ended(cx.logs);
+        for id in Vec::from_iter(self.topics.keys().copied()) {
+            self.drop_ended(cx.logs, id);
+        }
         for (topic_partition, copied) in &mut self.partitions {
             let topic = &self.topics[&topic_partition.topic];
             let partition = copied.leader(cx.logs).expect("the others were dropped");
@@ -379,15 +425,23 @@ impl CopiedPartitions {
         }
     }
 
-    /// Drops the partitions that this shard no longer leads, or that were promoted or deleted.
-    pub fn drop_ended(&mut self, logs: &LogStore) {
-        let ended = self.partitions.extract_if(.., |_, copied| copied.leader(logs).is_none());
-        for (topic_partition, copied) in ended {
+    /// Drops the partitions of a topic that this shard no longer leads, or that were promoted or
+    /// deleted.
+    fn drop_ended(&mut self, logs: &LogStore, id: Uuid) {
+        let has_ended = |_: &_, copied: &mut CopiedPartition| copied.leader(logs).is_none();
+        for (topic_partition, copied) in self.partitions.extract_if(partitions_of(id), has_ended) {
             self.unrouted.extend(copied.route.map(|route| (route.fetcher, topic_partition)));
         }
-        let used = BTreeSet::from_iter(self.partitions.keys().map(|partition| partition.topic));
-        self.topics.retain(|id, _| used.contains(id));
+        if self.partitions.range(partitions_of(id)).next().is_none() {
+            self.topics.remove(&id);
+            self.waiting.remove(&id);
+        }
     }
+}
+
+/// All partitions that a topic can have.
+fn partitions_of(topic: Uuid) -> RangeInclusive<TopicPartition> {
+    TopicPartition { topic, index: 0 }..=TopicPartition { topic, index: i32::MAX }
 }
 
 fn unreadable(code: ErrorCode) -> MirrorProblem {

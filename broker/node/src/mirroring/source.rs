@@ -16,7 +16,7 @@ use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::api::metadata::{MetadataResponse, MetadataResponseTopic};
-use ringlog_wire::{Address, ErrorCode};
+use ringlog_wire::{Address, ErrorCode, Uuid};
 
 use super::connection::SourceConnection;
 use super::fetcher::{FetchLimits, SourceFetcher};
@@ -38,6 +38,15 @@ const KNOWN_BROKERS_MAX: usize = 16;
 /// The longest name that DNS allows, in bytes.
 const HOST_BYTES_MAX: usize = 253;
 
+/// A Metadata request that was sent.
+struct LeaderLookup {
+    sent_at: Instant,
+    /// The ids of this cluster's topics that wait for the response.
+    topics: BTreeSet<Uuid>,
+    /// Whether those are all topics.
+    is_refresh: bool,
+}
+
 pub struct SourceCluster {
     name: String,
     mirror: Mirror,
@@ -51,8 +60,8 @@ pub struct SourceCluster {
     metadata: SourceConnection,
     /// Where that connection may go.
     addresses: BrokerAddresses<Address>,
-    /// When the last Metadata request was sent, and for which of this cluster's topics.
-    asked: Option<(Instant, BTreeSet<ringlog_wire::Uuid>)>,
+    asked: Option<LeaderLookup>,
+    /// When to ask about all topics again. Until then, only the topics without a route are named.
     refresh_at: Instant,
     /// The shortest time in which the source has answered such a request.
     round_trip: Duration,
@@ -103,13 +112,13 @@ impl SourceCluster {
         mirror: Option<Mirror>,
         delta: &MetadataDelta,
     ) {
-        self.copied.drop_ended(cx.logs);
-        let mut old_states = BTreeMap::new();
-        for (id, topic) in &mut self.copied.topics {
-            if delta.changed_configs().contains(&(RESOURCE_TOPIC, topic.name.clone()))
-                && let Some(state) = delta.new.mirror_topic(&topic.name)
+        for (_, name) in delta.changed_configs().iter().filter(|(kind, _)| *kind == RESOURCE_TOPIC)
+        {
+            // Only the old image has a topic that was deleted.
+            if let Some(topic) = delta.new.topic_named(name).or(delta.old.topic_named(name))
+                && self.copied.topics.contains_key(&topic.id)
             {
-                old_states.insert(*id, std::mem::replace(&mut topic.state, state));
+                self.copied.reconfigure_topic(cx, topic.id, delta.new.mirror_topic(name));
             }
         }
         let new = mirror.unwrap_or(Mirror { is_paused: true, ..Mirror::default() });
@@ -121,14 +130,8 @@ impl SourceCluster {
             self.read_security_at = Some(cx.reactor.now());
         }
         let must_reconnect = !has_same_source || old.is_paused != self.mirror.is_paused;
-        for topic_partition in Vec::from_iter(self.copied.partitions.keys().copied()) {
-            let TopicPartition { topic, index } = topic_partition;
-            let state = &self.copied.topics[&topic].state;
-            let has_changed = old_states.get(&topic).is_some_and(|old| {
-                old.phase.copies() != state.phase.copies()
-                    || old.divergence(index) != state.divergence(index)
-            });
-            if must_reconnect || has_changed {
+        if must_reconnect {
+            for topic_partition in Vec::from_iter(self.copied.partitions.keys().copied()) {
                 self.copied.interrupt(cx, topic_partition);
             }
         }
@@ -210,7 +213,7 @@ impl SourceCluster {
     }
 
     fn metadata_due(&self) -> Instant {
-        self.copied.retry_at.map_or(self.refresh_at, |retry_at| retry_at.min(self.refresh_at))
+        self.copied.retry_at().map_or(self.refresh_at, |retry_at| retry_at.min(self.refresh_at))
     }
 
     /// The times at which [`SourceCluster::poll`] has something to do.
@@ -249,9 +252,16 @@ impl SourceCluster {
             }
         }
         if self.metadata.poll(cx, is_due)? {
-            let topics = self.copied.topics.iter().filter(|(_, topic)| topic.state.phase.copies());
-            self.asked = Some((cx.reactor.now(), topics.clone().map(|(id, _)| *id).collect()));
-            self.metadata.ask_metadata(cx, topics.map(|(_, topic)| topic.name.as_str()));
+            let sent_at = cx.reactor.now();
+            let is_refresh = self.refresh_at <= sent_at;
+            let mut topics = self.copied.waiting_topics();
+            if is_refresh {
+                topics.extend(self.copied.topics.keys());
+            }
+            let named = topics.iter().filter_map(|id| self.copied.topics.get(id));
+            let named = named.filter(|topic| topic.state.phase.copies());
+            self.metadata.ask_metadata(cx, named.map(|topic| topic.name.as_str()));
+            self.asked = Some(LeaderLookup { sent_at, topics, is_refresh });
         }
         Ok(())
     }
@@ -288,13 +298,11 @@ impl SourceCluster {
     fn metadata_failed(&mut self, cx: &Context<'_>, problem: &MirrorProblem) {
         self.addresses.failed();
         self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
-        self.copied.retry_at = None;
-        let waiting = self.copied.partitions.iter().filter(|(topic_partition, copied)| {
-            copied.route.is_none() && self.copied.is_copying(**topic_partition)
-        });
-        for topic_partition in Vec::from_iter(waiting.map(|(topic_partition, _)| *topic_partition))
-        {
-            self.copied.fail(cx, topic_partition, problem.clone());
+        for topic_partition in self.copied.end_wait(&self.copied.waiting_topics()) {
+            let has_route = self.copied.partitions[&topic_partition].route.is_some();
+            if !has_route && self.copied.is_copying(topic_partition) {
+                self.copied.fail(cx, topic_partition, problem.clone());
+            }
         }
     }
 
@@ -318,9 +326,11 @@ impl SourceCluster {
 
     /// Brings the routes in line with a Metadata response.
     fn route_all(&mut self, cx: &mut Context<'_>, response: &MetadataResponse) {
-        let Some((asked_at, asked_for)) = self.asked.take() else { return };
-        self.round_trip = self.round_trip.min(cx.reactor.now() - asked_at);
-        self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
+        let Some(asked) = self.asked.take() else { return };
+        self.round_trip = self.round_trip.min(cx.reactor.now() - asked.sent_at);
+        if asked.is_refresh {
+            self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
+        }
         let mut brokers = BTreeMap::new();
         for broker in response.brokers.iter().filter(|it| it.host.len() <= HOST_BYTES_MAX) {
             brokers.insert(broker.node_id, advertised_address(&broker.host, broker.port));
@@ -328,15 +338,14 @@ impl SourceCluster {
         self.addresses.replace(brokers.clone().into_iter().take(KNOWN_BROKERS_MAX));
         let topics = BTreeMap::from_iter(response.topics.iter().map(|it| (it.name.as_deref(), it)));
 
-        self.copied.retry_at = None;
-        for topic_partition in Vec::from_iter(self.copied.partitions.keys().copied()) {
+        for topic_partition in self.copied.end_wait(&asked.topics) {
             let topic = &self.copied.topics[&topic_partition.topic];
             let copied = &self.copied.partitions[&topic_partition];
             if !self.copied.is_copying(topic_partition) || self.mirror.is_paused {
                 continue;
             }
-            let is_too_early = copied.route.is_none() && copied.retry_at > asked_at;
-            if is_too_early || !asked_for.contains(&topic_partition.topic) {
+            let is_too_early = copied.route.is_none() && copied.retry_at > asked.sent_at;
+            if is_too_early {
                 self.copied.unroute(topic_partition, copied.retry_at);
                 continue;
             }

@@ -112,6 +112,10 @@ fn a_topic_only_moves_forward_once_it_is_sealing() {
     ] {
         let is_ok = cluster.change_mirror(change.clone()).is_ok();
         assert_eq!((is_ok, cluster.phase()), (is_accepted, phase), "{change:?}");
+        for counted in [Copying, Draining, Sealing, Promoted] {
+            let count = cluster.controller.image().mirror_topic_count("old", counted);
+            assert_eq!(count, usize::from(counted == phase), "{change:?}");
+        }
     }
     assert_eq!(
         cluster.partition().leader_epoch,
@@ -134,6 +138,55 @@ fn a_broker_that_would_write_to_a_copy_and_a_mirror_exclude_each_other() {
     let mut cluster = Cluster::mirroring();
     assert!(cluster.register(4, |_| {}).is_err());
     cluster.change_mirror(MirrorChange::Delete { with_topics: true }).unwrap();
+    assert_eq!(cluster.controller.image().mirror_topic_count("old", TopicPhase::Copying), 0);
     cluster.register(4, |_| {}).unwrap();
     assert_eq!(cluster.change_mirror(create()), Err(ErrorCode::InvalidRequest));
+}
+
+/// A new topic of the source.
+fn follow_new(name: &str, partitions: usize) -> MirrorChange {
+    let topic =
+        TopicOfSource { name: name.into(), epochs: vec![0; partitions], ..Default::default() };
+    MirrorChange::Follow { cluster_id: "source".into(), topic }
+}
+
+#[test]
+fn a_new_topic_joins_a_promotion_until_the_mirror_has_ended() {
+    let mut cluster = Cluster::mirroring();
+    let promote = MirrorChange::Promote { topics: Vec::new(), left_out: Vec::new() };
+    cluster.change_mirror(promote).unwrap();
+    cluster.change_mirror(follow_new("late", 1)).unwrap();
+    let late = cluster.controller.image().mirror_topic("late").unwrap();
+    assert_eq!(late.phase, TopicPhase::Draining);
+    cluster.change_mirror(MirrorChange::Failover(Vec::new())).unwrap();
+    assert_eq!(cluster.change_mirror(follow_new("later", 1)), Err(ErrorCode::InvalidRequest));
+}
+
+#[test]
+fn the_limit_on_partitions_counts_all_topics_of_the_mirror_and_no_others() {
+    let mut cluster = Cluster::mirroring();
+    let of_other = &follow_new("other", 5);
+    for change in [&create(), of_other] {
+        let out = &mut cluster.out;
+        cluster.controller.alter_mirror(0, 0, "new", change, &mut ids(800), out).unwrap();
+    }
+    // With the partition of `t`, these are the 30,000 that three brokers allow.
+    for (name, partitions) in [("a", 7500), ("b", 7500), ("c", 7500), ("d", 7499)] {
+        cluster.change_mirror(follow_new(name, partitions)).unwrap();
+    }
+    assert_eq!(cluster.change_mirror(follow_new("d", 7499)), Ok(()), "it counts only once");
+    assert_eq!(cluster.change_mirror(follow_new("e", 1)), Err(ErrorCode::PolicyViolation));
+}
+
+#[test]
+fn a_mirror_cannot_change_the_topic_of_another() {
+    let mut cluster = Cluster::mirroring();
+    let mut change = |change: MirrorChange| {
+        let out = &mut cluster.out;
+        let result = cluster.controller.alter_mirror(0, 0, "new", &change, &mut ids(800), out);
+        result.map_err(|error| error.code)
+    };
+    change(create()).unwrap();
+    assert_eq!(change(follow("first", &[7], "1")), Err(ErrorCode::TopicAlreadyExists));
+    assert_eq!(change(MirrorChange::Finish(id(900).to_string())), Err(ErrorCode::UnknownTopicId));
 }
