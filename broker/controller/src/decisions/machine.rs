@@ -3,6 +3,7 @@
 //!
 //! Invariants:
 //! - Decisions use the image after every record that was written, whether it is committed or not.
+//! - That image is the replay of the encoded batches, so it equals the image of every follower.
 //! - Batches are returned in offset order. A crash keeps all records of a batch or none.
 
 use std::collections::BTreeMap;
@@ -213,10 +214,8 @@ impl Controller {
         if batch.len() > BATCH_BYTES_MAX {
             return Err(TooLarge);
         }
-        for record in &records {
-            let at = self.next_position();
-            self.staged.apply(record, at).expect("the controller's own record applies");
-        }
+        // The encoding leaves out the fields that the metadata version lacks.
+        self.staged.apply_batches(&batch).expect("the controller's own records apply");
         out.push(batch);
         Ok(())
     }

@@ -149,11 +149,8 @@ impl ControllerNode {
         if let Some(image) = self.quorum.take_installed() {
             self.committed = ImageBuilder::new(image);
         }
-        let next = self.committed.staged().applied.offset + 1;
         let end = self.quorum.high_watermark();
-        for entry in self.quorum.log().entries_from(next).take_while(|it| it.last.offset < end) {
-            self.committed.apply_batches(&entry.bytes)?;
-        }
+        self.replay_up_to(end)?;
         self.is_loaded |= self.quorum.is_caught_up();
         if self.active.is_none() && self.quorum.is_established() {
             self.activate(now_ms)?;
@@ -175,6 +172,24 @@ impl ControllerNode {
         });
         if is_due == Some(true) {
             self.serve_own_request(now_ms);
+        }
+        Ok(())
+    }
+
+    /// Brings the committed metadata to the high watermark `end`.
+    fn replay_up_to(&mut self, end: i64) -> Result<(), FoldError> {
+        let next = self.committed.staged().applied.offset + 1;
+        // The active controller has applied these records already. Sharing its image saves the time
+        // to apply them again, and the memory of a second image.
+        if next < end
+            && let Some(active) = self.active()
+            && active.next_offset() == end
+        {
+            self.committed = active.staged.clone();
+            return Ok(());
+        }
+        for entry in self.quorum.log().entries_from(next).take_while(|it| it.last.offset < end) {
+            self.committed.apply_batches(&entry.bytes)?;
         }
         Ok(())
     }
