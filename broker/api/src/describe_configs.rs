@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use ringlog_controller::decisions::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
 use ringlog_metadata::access::AclOperation::DescribeConfigs;
-use ringlog_metadata::describe::{ConfigEntry, RequestedConfigs};
+use ringlog_metadata::describe::{ConfigEntry, InheritedConfigs, RequestedConfigs};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::{ConfigSource, ConfigSources};
 use ringlog_metadata::{MetadataError, names};
@@ -44,8 +44,9 @@ pub fn handle(
     body: DescribeConfigsRequest,
 ) -> HandlerOutcome {
     let mut statics = None;
+    let mut inherited = InheritedConfigs::default();
     HandlerOutcome::Respond(build_response(request, &body, |resource| {
-        describe(view, resource, body.include_documentation, &mut statics)
+        describe(view, &body, resource, &mut statics, &mut inherited)
     }))
 }
 
@@ -55,12 +56,13 @@ pub fn handle_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>
     let body = DescribeConfigsRequest::read(request.version, request.body)?;
     let guard = call.policy.guard(request);
     let mut allowed = 0..DESCRIBED_RESOURCES_MAX;
+    let mut inherited = InheritedConfigs::default();
     let describe = |resource: &DescribeConfigsResource| {
         let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
         match guard.check(DescribeConfigs, guarded) {
             Err(code) => Err(MetadataError::new(code, message_of(code))),
             Ok(()) if allowed.next().is_some() => {
-                entries_of(call.node().config_sources(), resource, body.include_documentation)
+                entries_of(call.node().config_sources(), &body, resource, &mut inherited)
             }
             Ok(()) => {
                 Err(MetadataError::new(ErrorCode::InvalidRequest, "Ask a broker for so many."))
@@ -106,9 +108,10 @@ fn build_response(
 
 fn describe(
     view: &AuthorizedView<'_>,
+    body: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
-    has_documentation: bool,
     statics: &mut Statics,
+    inherited: &mut InheritedConfigs,
 ) -> Result<Vec<ConfigEntry>, MetadataError> {
     let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
     let metadata = view
@@ -118,7 +121,7 @@ fn describe(
     if resource.resource_type == RESOURCE_BROKER && !resource.resource_name.is_empty() {
         sources.statics = statics.get_or_insert_with(|| statics_of(metadata));
     }
-    entries_of(sources, resource, has_documentation)
+    entries_of(sources, body, resource, inherited)
 }
 
 /// All that the broker tells about the settings with which it was started.
@@ -150,12 +153,14 @@ fn result_of(
 
 fn entries_of(
     sources: ConfigSources<'_>,
+    body: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
-    has_documentation: bool,
+    inherited: &mut InheritedConfigs,
 ) -> Result<Vec<ConfigEntry>, MetadataError> {
     let name = resource.resource_name.as_str();
     let wanted = RequestedConfigs::new(resource.configuration_keys.as_deref())
-        .with_documentation(has_documentation);
+        .with_documentation(body.include_documentation)
+        .with_synonyms(body.include_synonyms);
     let invalid = |text: String| MetadataError::new(ErrorCode::InvalidRequest, text);
     match resource.resource_type {
         RESOURCE_TOPIC => {
@@ -164,7 +169,7 @@ fn entries_of(
             if sources.image.topic_named(name).is_none() {
                 return Err(MetadataError::new(ErrorCode::UnknownTopicOrPartition, String::new()));
             }
-            Ok(sources.describe_topic(name, &wanted))
+            Ok(sources.describe_topic(name, &wanted, inherited))
         }
         RESOURCE_BROKER if name.is_empty() => Ok(sources.describe_brokers(&wanted)),
         RESOURCE_BROKER => {

@@ -45,9 +45,7 @@ pub fn handle(
 
 fn resources(metadata: &MetadataCache, kind: i8) -> Vec<ConfigResource> {
     let names: Vec<String> = match kind {
-        RESOURCE_TOPIC => {
-            metadata.image.topics_by_name().map(|topic| topic.name.to_string()).collect()
-        }
+        RESOURCE_TOPIC => metadata.image.topic_ids.keys().map(ToString::to_string).collect(),
         RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
             let brokers = metadata.image.brokers.values().filter(|broker| !broker.fenced);
             brokers.map(|broker| broker.id.to_string()).collect()

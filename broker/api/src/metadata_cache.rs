@@ -255,8 +255,10 @@ impl MetadataCache {
         partition: &PartitionImage,
         listener: ListenerId,
     ) -> (Vec<i32>, Vec<i32>) {
-        let is_failing =
-            |id| id == self.config.node_id && self.offline.cause(topic, index).is_some();
+        let own_id = self.config.node_id;
+        let has_failed =
+            partition.replicas.contains(&own_id) && self.offline.cause(topic, index).is_some();
+        let is_failing = |id| id == own_id && has_failed;
         let replicas = partition.replicas.iter().zip(&partition.directories);
         let offline = replicas.filter(|(id, dir)| {
             !self.is_listed(**id)

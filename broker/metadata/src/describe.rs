@@ -7,6 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rustc_hash::FxHashMap;
+
 use crate::broker_config::BrokerSetting;
 use crate::config_value::ConfigType;
 use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
@@ -44,6 +46,11 @@ pub struct ConfigEntry {
     /// The setting's documentation.
     pub documentation: Option<String>,
 }
+
+/// The entries that topics inherit from the broker. They are the same for all topics of a request,
+/// so each is worked out once. Use a new one for each request.
+#[derive(Default)]
+pub struct InheritedConfigs(FxHashMap<&'static str, ConfigEntry>);
 
 type Configs = BTreeMap<String, String>;
 
@@ -105,34 +112,53 @@ impl ConfigSources<'_> {
     }
 
     /// A topic's settings, all or those named.
-    pub fn describe_topic(&self, topic: &str, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
+    pub fn describe_topic(
+        &self,
+        topic: &str,
+        wanted: &RequestedConfigs<'_>,
+        inherited: &mut InheritedConfigs,
+    ) -> Vec<ConfigEntry> {
         let own = self.image.configs_of(RESOURCE_TOPIC, topic).map(|configs| &**configs);
-        let settings = topic_config::shown(own).filter(|setting| wanted.has(setting.name));
-        let dynamic = self.all_dynamic();
-        let entry = |setting: &topic_config::TopicConfigDef| {
-            let effective = self.effective(own, setting);
-            let mut synonyms = Vec::new();
+        let mut entries = Vec::new();
+        for setting in topic_config::shown(own).filter(|setting| wanted.has(setting.name)) {
+            let cached = inherited.0.entry(setting.name);
+            let mut entry = cached.or_insert_with(|| self.inherited_entry(setting, wanted)).clone();
             if let Some(value) = own.and_then(|own| own.get(setting.name)) {
-                let value = Some(setting.kind.normal(value));
-                let name = setting.name.to_string();
-                synonyms.push(ConfigSynonym { name, value, source: ConfigSource::Topic });
+                entry.value = Some(setting.kind.normal(value));
+                entry.source = ConfigSource::Topic;
+                if wanted.has_synonyms {
+                    let ConfigEntry { name, value, source, .. } = &entry;
+                    let synonym =
+                        ConfigSynonym { name: name.clone(), value: value.clone(), source: *source };
+                    entry.synonyms.insert(0, synonym);
+                }
             }
-            if let Some((broker, _)) = setting.brokers.first() {
-                synonyms.extend(self.broker_synonyms(dynamic, broker));
-            }
-            ConfigEntry {
-                name: setting.name.to_string(),
-                value: Some(setting.kind.normal(&effective.value)),
-                read_only: false,
-                source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
-                is_sensitive: false,
-                synonyms,
-                config_type: setting.kind.config_type(),
-                documentation: wanted
-                    .documentation(|| config_docs::of_topic(setting.name).map(str::to_string)),
-            }
+            entries.push(entry);
+        }
+        entries
+    }
+
+    /// The entry of a setting for the topics that do not set it.
+    fn inherited_entry(
+        &self,
+        setting: &topic_config::TopicConfigDef,
+        wanted: &RequestedConfigs<'_>,
+    ) -> ConfigEntry {
+        let synonyms = match setting.brokers.first() {
+            Some((broker, _)) => self.broker_synonyms(self.all_dynamic(), broker),
+            None => Vec::new(),
         };
-        settings.map(entry).collect()
+        ConfigEntry {
+            name: setting.name.to_string(),
+            value: Some(setting.kind.normal(&self.effective(None, setting).value)),
+            read_only: false,
+            source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
+            is_sensitive: false,
+            synonyms: if wanted.has_synonyms { synonyms } else { Vec::new() },
+            config_type: setting.kind.config_type(),
+            documentation: wanted
+                .documentation(|| config_docs::of_topic(setting.name).map(str::to_string)),
+        }
     }
 
     /// A group's settings, all or those named. The group need not exist.
@@ -292,6 +318,7 @@ fn is_for_security(name: &str) -> bool {
 pub struct RequestedConfigs<'a> {
     names: Option<BTreeSet<&'a str>>,
     has_documentation: bool,
+    has_synonyms: bool,
 }
 
 impl<'a> RequestedConfigs<'a> {
@@ -299,13 +326,19 @@ impl<'a> RequestedConfigs<'a> {
     pub fn new(names: Option<&'a [String]>) -> RequestedConfigs<'a> {
         let names = names.filter(|names| !names.is_empty());
         let names = names.map(|names| names.iter().map(String::as_str).collect());
-        RequestedConfigs { names, has_documentation: true }
+        RequestedConfigs { names, has_documentation: true, has_synonyms: true }
     }
 
     /// Leaves the documentation out, unless it `is_wanted`.
     #[must_use]
     pub fn with_documentation(self, is_wanted: bool) -> Self {
         RequestedConfigs { has_documentation: is_wanted, ..self }
+    }
+
+    /// Leaves the synonyms of a topic's settings out, unless they `are_wanted`.
+    #[must_use]
+    pub fn with_synonyms(self, are_wanted: bool) -> Self {
+        RequestedConfigs { has_synonyms: are_wanted, ..self }
     }
 
     fn documentation(&self, text: impl FnOnce() -> Option<String>) -> Option<String> {

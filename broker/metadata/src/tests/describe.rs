@@ -39,8 +39,11 @@ fn told(configs: Configs<'_>, statics: &[(&str, &str)], topic: bool, name: &str)
     let around = ConfigSources { image: &image, statics: &statics, node_id: 1 };
     let names = [name.to_string()];
     let wanted = RequestedConfigs::new(Some(&names));
-    let entries =
-        if topic { around.describe_topic("t", &wanted) } else { around.describe_broker(&wanted) };
+    let entries = if topic {
+        around.describe_topic("t", &wanted, &mut Default::default())
+    } else {
+        around.describe_broker(&wanted)
+    };
     entries.first().map_or("none".into(), line)
 }
 
@@ -145,3 +148,27 @@ fn the_tables_of_broker_settings_are_sound() {
 
 /// The number of settings in `KafkaConfig`, plus the three rates that only `DynamicConfig` has.
 const KAFKA_SETTINGS: usize = 382;
+
+#[test]
+fn the_settings_of_one_topic_do_not_reach_the_next_topic_of_the_request() {
+    let image = image(&[
+        (RESOURCE_TOPIC, "own", "retention.ms", "5"),
+        (RESOURCE_BROKER, "", "log.retention.ms", "7"),
+    ]);
+    let sources = ConfigSources { image: &image, statics: &Default::default(), node_id: 1 };
+    let names = ["retention.ms".to_string()];
+    for (has_synonyms, of_own, of_plain) in [
+        (false, "5 1 []", "7 3 []"),
+        (
+            true,
+            "5 1 [1:retention.ms=5;3:log.retention.ms=7;5:log.retention.hours=168;]",
+            "7 3 [3:log.retention.ms=7;5:log.retention.hours=168;]",
+        ),
+    ] {
+        let wanted = RequestedConfigs::new(Some(&names)).with_synonyms(has_synonyms);
+        let inherited = &mut Default::default();
+        let lines = ["own", "plain", "own"]
+            .map(|topic| line(&sources.describe_topic(topic, &wanted, inherited)[0]));
+        assert_eq!(lines, [of_own, of_plain, of_own]);
+    }
+}
