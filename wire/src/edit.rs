@@ -1,6 +1,6 @@
 //! Changes any message field by field. Tests use this to build requests of every API.
 
-use std::borrow::Cow;
+use compact_str::CompactString;
 
 use crate::error::ErrorCode;
 use crate::uuid::Uuid;
@@ -59,9 +59,11 @@ leaves! {
     i8, i16, u16, i32
 }
 
-impl Edit for Cow<'static, str> {
+impl Edit for CompactString {
     fn edit(&mut self, version: i16, path: &mut Vec<&'static str>, editor: &mut Editor<'_>) {
-        self.to_mut().edit(version, path, editor);
+        let mut text = self.to_string();
+        text.edit(version, path, editor);
+        *self = text.into();
     }
 }
 

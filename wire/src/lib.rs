@@ -48,6 +48,7 @@ pub mod value;
 
 pub use address::Address;
 pub use codec::{DecodeError, Reader, Writer};
+pub use compact_str::CompactString;
 pub use error::ErrorCode;
 pub use topic_partition::{TopicPartition, by_topic};
 pub use uuid::{ParseUuidError, Uuid};

@@ -25,6 +25,8 @@
 
 use std::borrow::Cow;
 
+use compact_str::CompactString;
+
 use crate::codec::{DecodeError, Reader, Result, Writer};
 use crate::error::ErrorCode;
 use crate::uuid::Uuid;
@@ -193,17 +195,29 @@ impl Wire for String {
     }
 }
 
-/// A string that is usually a constant, in a response that has many of them.
-impl Wire for Cow<'static, str> {
+/// A string in a list that can have thousands of entries. It needs no allocation if it has up to 24
+/// bytes, or is a constant.
+impl Wire for CompactString {
     fn describe(&self) -> Value<'_> {
-        self.as_ref().into()
+        self.as_str().into()
     }
+    #[inline(never)]
     fn encode(&self, form: FieldEncoding, out: &mut Vec<u8>) {
         out.put_string(form.flexible, Some(self));
     }
+    #[inline(never)]
     fn decode(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self> {
-        String::decode(form, input).map(Cow::Owned)
+        decode_text(form, input)?.map(CompactString::from).ok_or(DecodeError::Null)
     }
+}
+
+/// Reads a string or null, and charges it to the reader's limits.
+#[inline]
+fn decode_text<'a>(form: FieldEncoding, input: &mut Reader<'a>) -> Result<Option<Cow<'a, str>>> {
+    let Some(text) = input.any_string_or_null(form.flexible)? else { return Ok(None) };
+    input.charge(text.len(), 1)?;
+    input.name_bytes = input.name_bytes.map(|bytes| bytes + text.len() as u32);
+    Ok(Some(if input.is_skipping { Cow::Borrowed("") } else { text }))
 }
 
 impl Nullable for String {
@@ -212,10 +226,7 @@ impl Nullable for String {
     }
     #[inline(never)]
     fn decode_or_null(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Option<Self>> {
-        let Some(text) = input.any_string_or_null(form.flexible)? else { return Ok(None) };
-        input.charge(text.len(), 1)?;
-        input.name_bytes = input.name_bytes.map(|bytes| bytes + text.len() as u32);
-        Ok(Some(if input.is_skipping { String::new() } else { text.into_owned() }))
+        Ok(decode_text(form, input)?.map(Cow::into_owned))
     }
 }
 

@@ -24,7 +24,6 @@ use ringlog_wire::api::renew_delegation_token::{
 };
 use ringlog_wire::message::Message;
 use ringlog_wire::records::DelegationTokenRecord;
-use ringlog_wire::sasl::Secret;
 
 use super::{AuthorizedView, HandlerOutcome, Request, forward};
 use crate::controller::{ControllerCall, Handled};
@@ -184,8 +183,8 @@ pub fn describe(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutc
         let settings = view.config().logins.tokens.as_ref();
         let settings =
             check_login(request).and(settings.ok_or(ErrorCode::DelegationTokenAuthDisabled));
-        let key = match settings {
-            Ok(settings) => &settings.key,
+        let hmac = match settings {
+            Ok(settings) => tokens::hmac_with(&settings.key),
             Err(error_code) => {
                 return DescribeDelegationTokenResponse { error_code, ..Default::default() };
             }
@@ -197,12 +196,13 @@ pub fn describe(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutc
             asked.as_ref().is_none_or(|asked| tokens::holders(token).any(|it| asked.contains(it)))
         };
         let visible = view.tokens(request.principal).filter(is_asked);
-        let tokens = visible.map(|token| described(token, key)).collect();
+        let tokens =
+            visible.map(|token| described(token, hmac(token.token_id.as_bytes()))).collect();
         DescribeDelegationTokenResponse { tokens, ..Default::default() }
     })
 }
 
-fn described(token: &DelegationTokenRecord, key: &Secret) -> DescribedDelegationToken {
+fn described(token: &DelegationTokenRecord, hmac: Vec<u8>) -> DescribedDelegationToken {
     let owner = tokens::principal(&token.owner);
     let requester = tokens::principal(&token.requester);
     let renewer = |it: Principal| DescribedDelegationTokenRenewer {
@@ -218,7 +218,7 @@ fn described(token: &DelegationTokenRecord, key: &Secret) -> DescribedDelegation
         expiry_timestamp: token.expiration_timestamp,
         max_timestamp: token.max_timestamp,
         token_id: token.token_id.clone(),
-        hmac: tokens::hmac(key, &token.token_id),
+        hmac,
         renewers: token.renewers.iter().map(|it| renewer(tokens::principal(it))).collect(),
     }
 }

@@ -55,14 +55,14 @@ mod tests {
     use super::*;
 
     fn list(group_id: &str) -> Result<ListGroupsResponse, ErrorCode> {
-        let group = ListedGroup { group_id: group_id.to_owned(), ..Default::default() };
+        let group = ListedGroup { group_id: group_id.into(), ..Default::default() };
         let groups = vec![group];
         Ok(ListGroupsResponse { groups, ..Default::default() })
     }
 
     fn told(responses: Vec<Result<ListGroupsResponse, ErrorCode>>) -> (ErrorCode, Vec<String>) {
         let told = together(responses);
-        (told.error_code, told.groups.into_iter().map(|group| group.group_id).collect())
+        (told.error_code, told.groups.into_iter().map(|group| group.group_id.into()).collect())
     }
 
     #[test]

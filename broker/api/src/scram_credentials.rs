@@ -43,7 +43,7 @@ pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutco
 
 fn all_users(security: &SecurityImage) -> Vec<UserResult> {
     let mut results: Vec<UserResult> = Vec::new();
-    for credential in security.scram_credentials("") {
+    for credential in security.scram_credentials() {
         if results.last().is_none_or(|last| last.user != credential.name) {
             results.push(result(credential.name.clone(), ErrorCode::None, ""));
         }
@@ -56,8 +56,7 @@ fn named_user(security: &SecurityImage, user: String, is_repeated: bool) -> User
     if is_repeated {
         return result(user, ErrorCode::DuplicateResource, "The request names the user twice.");
     }
-    let credentials = security.scram_credentials(&user).take_while(|it| it.name == user);
-    let credential_infos = Vec::from_iter(credentials.map(info));
+    let credential_infos = Vec::from_iter(security.scram_credentials_of(&user).map(info));
     if credential_infos.is_empty() {
         return result(user, ErrorCode::ResourceNotFound, "The user has no SCRAM credential.");
     }

@@ -303,7 +303,7 @@ impl GroupDescription {
             MemberDescription {
                 id: it.member_id,
                 instance_id: it.group_instance_id,
-                client_id: it.client_id,
+                client_id: it.client_id.into(),
                 host: it.client_host.trim_start_matches('/').into(),
                 assignment: assignment(topics.map(|it| (it.topic, it.partitions))),
                 tasks: None,
@@ -313,10 +313,10 @@ impl GroupDescription {
             members: members.collect(),
             lacks_assignments: found.protocol_type != PROTOCOL_TYPE,
             name: found.group_id,
-            state: found.group_state,
+            state: found.group_state.into(),
             kind: CLASSIC.into(),
-            protocol_type: found.protocol_type,
-            assignor: found.protocol_data,
+            protocol_type: found.protocol_type.into(),
+            assignor: found.protocol_data.into(),
             ..GroupDescription::default()
         })
     }

@@ -133,14 +133,14 @@ impl Admin {
         check(response.error_code, &None)?;
         response.groups.sort_by(|one, other| one.group_id.cmp(&other.group_id));
         let groups = response.groups.into_iter().map(|it| GroupSummary {
-            name: it.group_id,
+            name: it.group_id.into(),
             state: it.group_state.into(),
             kind: if it.group_type.is_empty() {
                 CLASSIC.into()
             } else {
-                it.group_type.to_lowercase()
+                it.group_type.to_lowercase().into()
             },
-            protocol_type: it.protocol_type,
+            protocol_type: it.protocol_type.into(),
             coordinator,
         });
         Ok(groups.collect())

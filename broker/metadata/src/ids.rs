@@ -13,12 +13,17 @@ pub fn is_reserved(id: &Uuid) -> bool {
     u128::from_be_bytes(id.0) < RESERVED_IDS
 }
 
+/// The id that follows `id` in the order of ids.
+pub fn successor(id: Uuid) -> Uuid {
+    Uuid(u128::from_be_bytes(id.0).wrapping_add(1).to_be_bytes())
+}
+
 /// The incarnation ids of one process differ only in their last 4 bytes.
 const PROCESS_BYTES: usize = 12;
 
 /// The incarnation id with which a process registers next, after it has registered with `last`.
 pub fn next_incarnation(last: Uuid) -> Uuid {
-    let mut next = Uuid(u128::from_be_bytes(last.0).wrapping_add(1).to_be_bytes());
+    let mut next = successor(last);
     next.0[..PROCESS_BYTES].copy_from_slice(&last.0[..PROCESS_BYTES]);
     next
 }

@@ -1,25 +1,24 @@
 //! SCRAM credentials and delegation tokens. Logins check them, and snapshots keep them.
 
+use ringlog_wire::CompactString;
 use ringlog_wire::records::{DelegationTokenRecord, MetadataRecord, UserScramCredentialRecord};
 
 use crate::map::PersistentMap;
 
-/// Identifies the item that a record sets or removes. Keys sort in the order of Kafka's snapshots.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum SecurityRecordKey {
-    /// The user and the mechanism.
-    Scram(String, i8),
-    Token(String),
-}
-
 /// The latest record of each credential and token that has not been removed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SecurityImage(PersistentMap<SecurityRecordKey, MetadataRecord>);
+pub struct SecurityImage {
+    /// By user and mechanism.
+    credentials: PersistentMap<(CompactString, i8), UserScramCredentialRecord>,
+    /// By id.
+    tokens: PersistentMap<CompactString, DelegationTokenRecord>,
+}
 
 impl SecurityImage {
-    /// The records that rebuild this image.
-    pub fn records(&self) -> impl Iterator<Item = &MetadataRecord> {
-        self.0.values()
+    /// The records that rebuild this image, in the order of Kafka's snapshots.
+    pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        let credentials = self.scram_credentials().cloned().map(MetadataRecord::from);
+        credentials.chain(self.tokens().cloned().map(MetadataRecord::from))
     }
 
     /// An image of only the SCRAM credentials among `records`.
@@ -33,17 +32,18 @@ impl SecurityImage {
         image
     }
 
-    /// The SCRAM credentials, ascending by user and mechanism, from those of the user `from` on.
-    pub fn scram_credentials(
+    /// The SCRAM credentials, ascending by user and mechanism.
+    pub fn scram_credentials(&self) -> impl Iterator<Item = &UserScramCredentialRecord> {
+        self.credentials.values()
+    }
+
+    /// The SCRAM credentials of one user, ascending by mechanism.
+    pub fn scram_credentials_of(
         &self,
-        from: &str,
+        user: &str,
     ) -> impl Iterator<Item = &UserScramCredentialRecord> + use<'_> {
-        self.0.range(SecurityRecordKey::Scram(from.into(), i8::MIN)..).map_while(|(_, record)| {
-            match record {
-                MetadataRecord::UserScramCredential(credential) => Some(credential),
-                _ => None,
-            }
-        })
+        let keys = (CompactString::new(user), i8::MIN)..=(CompactString::new(user), i8::MAX);
+        self.credentials.range(keys).map(|(_, credential)| credential)
     }
 
     /// A user's credential for the SCRAM mechanism with this number.
@@ -52,44 +52,33 @@ impl SecurityImage {
         user: &str,
         mechanism: i8,
     ) -> Option<&UserScramCredentialRecord> {
-        match self.0.get(&SecurityRecordKey::Scram(user.into(), mechanism))? {
-            MetadataRecord::UserScramCredential(credential) => Some(credential),
-            _ => None,
-        }
+        self.credentials.get(&(user.into(), mechanism))
     }
 
     /// The delegation tokens, ascending by id. Some may have expired.
     pub fn tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord> {
-        self.0.range(SecurityRecordKey::Token(String::new())..).map_while(
-            |(_, record)| match record {
-                MetadataRecord::DelegationToken(token) => Some(token),
-                _ => None,
-            },
-        )
+        self.tokens.values()
     }
 
     /// The delegation token with this id. It may have expired.
     pub fn token(&self, id: &str) -> Option<&DelegationTokenRecord> {
-        match self.0.get(&SecurityRecordKey::Token(id.into()))? {
-            MetadataRecord::DelegationToken(token) => Some(token),
-            _ => None,
-        }
+        self.tokens.get(id)
     }
 
     pub(crate) fn set_credential(&mut self, credential: &UserScramCredentialRecord) {
-        let key = SecurityRecordKey::Scram(credential.name.clone(), credential.mechanism);
-        self.0.insert(key, credential.clone().into());
+        let key = (credential.name.as_str().into(), credential.mechanism);
+        self.credentials.insert(key, credential.clone());
     }
 
     pub(crate) fn remove_credential(&mut self, user: &str, mechanism: i8) {
-        self.0.remove(&SecurityRecordKey::Scram(user.into(), mechanism));
+        self.credentials.remove(&(user.into(), mechanism));
     }
 
     pub(crate) fn set_token(&mut self, token: &DelegationTokenRecord) {
-        self.0.insert(SecurityRecordKey::Token(token.token_id.clone()), token.clone().into());
+        self.tokens.insert(token.token_id.as_str().into(), token.clone());
     }
 
     pub(crate) fn remove_token(&mut self, id: &str) {
-        self.0.remove(&SecurityRecordKey::Token(id.into()));
+        self.tokens.remove(id);
     }
 }

@@ -168,7 +168,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {
         .chain(image.quotas.records().map(MetadataRecord::from))
         .chain((next_producer_id > 0).then(|| MetadataRecord::from(producer_ids)))
         .chain(image.acls.all().cloned().map(MetadataRecord::from))
-        .chain(image.security.records().cloned())
+        .chain(image.security.records())
 }
 
 fn partition(topic_id: Uuid, partition_id: i32, partition: &PartitionImage) -> MetadataRecord {

@@ -97,7 +97,7 @@ impl OffsetCopier<'_> {
         let mut here = BTreeMap::new();
         for broker in self.target.broker_ids()? {
             let listed = groups::list(self.target, broker)?;
-            here.extend(listed.into_iter().map(|group| (group.group_id.clone(), group)));
+            here.extend(listed.into_iter().map(|group| (group.group_id.to_string(), group)));
         }
         let brokers = self.source.broker_ids().map_err(explain)?;
         for broker in &brokers {
@@ -179,7 +179,7 @@ impl OffsetCopier<'_> {
         let copied = self.copied;
         let kind = GroupKind::of(&listed[0]);
         let is_copied = |topic: &str, index| copied.report(topic, index).is_some();
-        let ids = Vec::from_iter(listed.iter().map(|group| group.group_id.clone()));
+        let ids = Vec::from_iter(listed.iter().map(|group| group.group_id.to_string()));
         let mut wanted = BTreeMap::new();
         for (id, found) in kind.offsets(self.source, broker, &ids, is_copied).map_err(explain)? {
             match found {
@@ -256,8 +256,9 @@ impl OffsetCopier<'_> {
         listed: &[ListedGroup],
         offsets: &BTreeMap<String, GroupOffsets>,
     ) -> Result<()> {
-        let live = listed.iter().filter(|it| has_members(it) && offsets.contains_key(&it.group_id));
-        let ids = Vec::from_iter(live.map(|group| group.group_id.clone()));
+        let live =
+            listed.iter().filter(|it| has_members(it) && offsets.contains_key(&*it.group_id));
+        let ids = Vec::from_iter(live.map(|group| group.group_id.to_string()));
         for (id, described) in self.source.members_at(broker, &ids).map_err(explain)? {
             let Some(offsets) = offsets.get(&id) else { continue };
             let difference = match described {

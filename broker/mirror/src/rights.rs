@@ -70,11 +70,11 @@ fn acls(cluster: &mut impl Cluster) -> Result<Option<BTreeSet<AclBinding>>> {
     let mut acls = Vec::new();
     for resource in response.resources {
         acls.extend(resource.acls.into_iter().map(|acl| AclBinding {
-            principal: acl.principal,
+            principal: acl.principal.into(),
             resource_type: resource.resource_type,
-            resource_name: resource.resource_name.clone(),
+            resource_name: resource.resource_name.as_str().into(),
             pattern_type: resource.pattern_type,
-            host: acl.host,
+            host: acl.host.into(),
             operation: acl.operation,
             permission_type: acl.permission_type,
         }));

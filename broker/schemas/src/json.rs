@@ -38,7 +38,9 @@ pub(crate) fn check_limits(data: &[u8]) -> Result<(), InvalidInput> {
     if data.len() > BYTES_MAX {
         return Err(InvalidInput::new(too_large()));
     }
-    if depth_of(data) > DEPTH_MAX {
+    // Counting the brackets is much faster than following the strings, and it is usually enough.
+    let brackets = data.iter().filter(|byte| matches!(byte, b'{' | b'[')).count();
+    if brackets > DEPTH_MAX && depth_of(data) > DEPTH_MAX {
         return Err(InvalidInput::new(too_deep()));
     }
     Ok(())

@@ -35,7 +35,7 @@ fn an_invalid_acl_fails_alone_and_an_equal_one_is_stored_once() {
     let invalid = [
         AclCreation { resource_type: ANY, ..good.clone() },
         AclCreation { resource_type: 4, ..good.clone() },
-        AclCreation { resource_name: String::new(), ..good.clone() },
+        AclCreation { resource_name: "".into(), ..good.clone() },
         AclCreation { resource_pattern_type: MATCH, ..good.clone() },
         AclCreation { principal: "alice".into(), ..good.clone() },
         AclCreation { host: "10.0.0.0/33".into(), ..good.clone() },

@@ -80,7 +80,7 @@ fn acl(
         resource_name: of.name.into(),
         resource_pattern_type: LITERAL,
         principal: "User:ANONYMOUS".into(),
-        host: host.to_string(),
+        host: host.to_string().into(),
         operation: operation as i8,
         permission_type,
     }

@@ -471,10 +471,16 @@ pub(crate) fn add(
     let creation = |it: DeleteAclsFilter| {
         Ok(AclCreation {
             resource_type: it.resource_type_filter,
-            resource_name: it.resource_name_filter.ok_or("name a resource, such as --topic")?,
+            resource_name: it
+                .resource_name_filter
+                .ok_or("name a resource, such as --topic")?
+                .into(),
             resource_pattern_type: it.pattern_type_filter,
-            principal: it.principal_filter.ok_or("give --allow-principal or --deny-principal")?,
-            host: it.host_filter.unwrap_or(WILDCARD.into()),
+            principal: it
+                .principal_filter
+                .ok_or("give --allow-principal or --deny-principal")?
+                .into(),
+            host: it.host_filter.as_deref().unwrap_or(WILDCARD).into(),
             operation: Some(it.operation)
                 .filter(|operation| *operation != ANY)
                 .ok_or("give --operation, --producer or --consumer")?,

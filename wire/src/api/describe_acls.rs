@@ -3,6 +3,7 @@
 //! KIP-140.  v2: flexible.  v3: users as resources.
 
 use super::Api;
+use crate::CompactString;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
@@ -46,7 +47,7 @@ messages! {
         /// Kafka's number for the type of resource.
         resource_type: i8 => 0+;
         /// The name of the resource, or a prefix of names.
-        resource_name: String => 0+;
+        resource_name: CompactString => 0+;
         /// The pattern type: 3 means that the name is literal, 4 that it is a prefix.
         pattern_type: i8 => 1+, default 3;
         /// The matching ACLs of this pattern.
@@ -56,9 +57,9 @@ messages! {
     /// An ACL of a resource pattern.
     AclDescription, flexible 2 {
         /// Whom the ACL applies to, such as `User:alice`.
-        principal: String => 0+;
+        principal: CompactString => 0+;
         /// The client's host, or `*`.
-        host: String => 0+;
+        host: CompactString => 0+;
         /// Kafka's number for the operation; in a filter, 1 matches any.
         operation: i8 => 0+;
         /// The permission type: 2 denies, 3 allows. In a filter, 1 matches both.

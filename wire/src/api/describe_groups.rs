@@ -4,6 +4,7 @@
 //! static members.  v5: flexible.  v6: GROUP_ID_NOT_FOUND, and error messages (KIP-1043).
 
 use super::Api;
+use crate::CompactString;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
@@ -37,11 +38,11 @@ messages! {
         /// The group id.
         group_id: String => 0+;
         /// The name of the group's state, or empty.
-        group_state: String => 0+;
+        group_state: CompactString => 0+;
         /// The group's protocol type, such as "consumer", or empty.
-        protocol_type: String => 0+;
+        protocol_type: CompactString => 0+;
         /// The chosen protocol's name, or empty.
-        protocol_data: String => 0+;
+        protocol_data: CompactString => 0+;
         /// The group's members.
         members: Vec<DescribedGroupMember> => 0+;
         /// The client's authorized operations as a bit set, or `i32::MIN` if not requested.
@@ -55,9 +56,9 @@ messages! {
         /// The `group.instance.id` of a static member, or null.
         group_instance_id: Option<String> => 4+ ignorable, null 4+;
         /// The member's client id.
-        client_id: String => 0+;
+        client_id: CompactString => 0+;
         /// The address that the member connects from.
-        client_host: String => 0+;
+        client_host: CompactString => 0+;
         /// The member's metadata for the chosen protocol.
         member_metadata: Vec<u8> => 0+;
         /// The member's serialized assignment.

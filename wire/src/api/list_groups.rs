@@ -3,9 +3,8 @@
 //! v1: throttle time.  v2: the broker responds before it throttles.  v3: flexible. v4: states
 //! (KIP-518).  v5: types (KIP-848).
 
-use std::borrow::Cow;
-
 use super::Api;
+use crate::CompactString;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
@@ -35,12 +34,12 @@ messages! {
     /// A group.
     ListedGroup, flexible 3 {
         /// The group id.
-        group_id: String => 0+;
+        group_id: CompactString => 0+;
         /// The group's protocol type, such as "consumer", or empty if it has none.
-        protocol_type: String => 0+;
+        protocol_type: CompactString => 0+;
         /// The name of the group's state.
-        group_state: Cow<'static, str> => 4+ ignorable;
+        group_state: CompactString => 4+ ignorable;
         /// The name of the group's type.
-        group_type: Cow<'static, str> => 5+ ignorable;
+        group_type: CompactString => 5+ ignorable;
     }
 }

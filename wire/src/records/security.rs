@@ -1,5 +1,6 @@
 //! Metadata records for access control and quotas.
 
+use crate::CompactString;
 use crate::message::messages;
 use crate::uuid::Uuid;
 
@@ -11,13 +12,13 @@ messages! {
         /// Kafka's number for the type of resource.
         resource_type: i8 => 0+;
         /// The name of the resource, or a prefix of names.
-        resource_name: String => 0+;
+        resource_name: CompactString => 0+;
         /// The pattern type: 3 means that the name is literal, 4 that it is a prefix.
         pattern_type: i8 => 0+;
         /// The principal that the ACL applies to.
-        principal: String => 0+;
+        principal: CompactString => 0+;
         /// The client host that the ACL applies to, or `*`.
-        host: String => 0+;
+        host: CompactString => 0+;
         /// Kafka's number for the operation that the ACL allows or denies.
         operation: i8 => 0+;
         /// The permission type: 2 denies, 3 allows.

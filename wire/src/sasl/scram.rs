@@ -46,7 +46,14 @@ impl ScramHash {
 
     /// The HMAC of `message` under `key`.
     pub fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
-        hmac::sign(&hmac::Key::new(self.hmac_algorithm(), key), message).as_ref().to_vec()
+        self.hmac_with(key)(message)
+    }
+
+    /// Like [`ScramHash::hmac`], for many messages. Preparing the key is half of the work for a
+    /// short message.
+    pub fn hmac_with(self, key: &[u8]) -> impl Fn(&[u8]) -> Vec<u8> + use<> {
+        let key = hmac::Key::new(self.hmac_algorithm(), key);
+        move |message| hmac::sign(&key, message).as_ref().to_vec()
     }
 
     /// The RFC's `SaltedPassword`. 4,096 iterations take 1 to 3 ms. 0 iterations count as 1.

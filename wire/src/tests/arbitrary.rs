@@ -69,7 +69,7 @@ impl Arbitrary for String {
     }
 }
 
-impl Arbitrary for std::borrow::Cow<'static, str> {
+impl Arbitrary for crate::CompactString {
     fn arbitrary(form: FieldEncoding, rng: &mut Rng) -> Self {
         String::arbitrary(form, rng).into()
     }

@@ -135,10 +135,10 @@ fn as_acl(filter: DeleteAclsFilter) -> Acl {
     Acl {
         id: Uuid::ZERO,
         resource_type: filter.resource_type_filter,
-        resource_name: filter.resource_name_filter.unwrap_or(ANY_TEXT.into()),
+        resource_name: filter.resource_name_filter.as_deref().unwrap_or(ANY_TEXT).into(),
         pattern_type: filter.pattern_type_filter,
-        principal: filter.principal_filter.unwrap_or(ANY_TEXT.into()),
-        host: filter.host_filter.unwrap_or(ANY_TEXT.into()),
+        principal: filter.principal_filter.as_deref().unwrap_or(ANY_TEXT).into(),
+        host: filter.host_filter.as_deref().unwrap_or(ANY_TEXT).into(),
         operation: filter.operation,
         permission_type: filter.permission_type,
     }

@@ -306,7 +306,7 @@ impl BrokerConnections {
                 self.call(*broker, &list_groups::API, &request)?;
             check(error_code)?;
             if let Some(it) = groups.into_iter().find(|it| it.protocol_type == REGISTRY_PROTOCOL) {
-                return Ok(Some(it.group_id));
+                return Ok(Some(it.group_id.into()));
             }
         }
         Ok(None)

@@ -43,6 +43,9 @@ impl Controller {
         let mut planned = HashSet::new();
         let mut planned_ids = HashSet::new();
         let mut records = Vec::new();
+        // Only the first id is random. Consecutive ids are neighbours in the trees of the image, so
+        // adding, listing and removing the ACLs of one request visits few nodes.
+        let mut next_id = None;
         let version = self.image().written_version();
         let mut plan = |creation| {
             let mut acl = checked(creation)?;
@@ -51,7 +54,9 @@ impl Controller {
                 && !existing.has_equal(&acl)
                 && planned.insert(identity(creation))
             {
-                acl.id = ids::draw(ids, |id| existing.has_id(id) || planned_ids.contains(id));
+                let source = &mut || next_id.take().unwrap_or_else(&mut *ids);
+                acl.id = ids::draw(source, |id| existing.has_id(id) || planned_ids.contains(id));
+                next_id = Some(ids::successor(acl.id));
                 planned_ids.insert(acl.id);
                 records.push(MetadataRecord::from(acl));
             }

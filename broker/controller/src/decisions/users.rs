@@ -176,13 +176,7 @@ impl Controller {
                 let text = format!("The keys of user {name} do not have {key_bytes} bytes.");
                 return Err(MetadataError::new(ErrorCode::UnacceptableCredential, text));
             }
-            if self
-                .image()
-                .security
-                .scram_credentials(&name)
-                .next()
-                .is_none_or(|it| it.name != name)
-            {
+            if self.image().security.scram_credentials_of(&name).next().is_none() {
                 records.push(MetadataRecord::UserScramCredential(UserScramCredentialRecord {
                     name,
                     mechanism,

@@ -1,5 +1,6 @@
 //! Tests of single decisions, and their shared fixture: one node with its clock and ids.
 
+mod acls;
 mod alter;
 mod controller;
 mod cost;

@@ -181,8 +181,7 @@ impl<'a> NameFilter<'a> {
 }
 
 fn not_described(version: i16, message: String, group_id: String) -> DescribedGroup {
-    let mut told =
-        DescribedGroup { group_id, group_state: "Dead".to_owned(), ..Default::default() };
+    let mut told = DescribedGroup { group_id, group_state: "Dead".into(), ..Default::default() };
     if version >= DESCRIBE_VERSION_NOT_FOUND {
         told.error_code = ErrorCode::GroupIdNotFound;
         told.error_message = Some(message);
@@ -198,16 +197,16 @@ fn describe_classic(group_id: String, group: &ClassicGroup) -> DescribedGroup {
     let tell = |member: &ClassicGroupMember| DescribedGroupMember {
         member_id: member.id.to_string(),
         group_instance_id: member.instance_id.clone(),
-        client_id: member.client_id.clone(),
-        client_host: member.client_host.clone(),
+        client_id: member.client_id.as_str().into(),
+        client_host: member.client_host.as_str().into(),
         member_metadata: protocol.map_or_else(Vec::new, |name| member.metadata(name).to_vec()),
         member_assignment: member.assignment.clone(),
     };
     DescribedGroup {
         group_id,
-        group_state: group.state().name().to_owned(),
-        protocol_type: group.protocol_type().unwrap_or_default().to_owned(),
-        protocol_data: protocol.unwrap_or_default().to_owned(),
+        group_state: group.state().name().into(),
+        protocol_type: group.protocol_type().unwrap_or_default().into(),
+        protocol_data: protocol.unwrap_or_default().into(),
         members: group.members().map(tell).collect(),
         ..Default::default()
     }

@@ -292,8 +292,8 @@ fn fetched_bytes(topic: &OffsetFetchResponseTopics) -> usize {
 }
 
 fn described_bytes(member: &DescribedGroupMember) -> usize {
-    let texts = [&member.member_id, &member.client_id, &member.client_host];
-    let texts = text_bytes(texts) + text_bytes(&member.group_instance_id);
+    let texts = member.member_id.len() + member.client_id.len() + member.client_host.len();
+    let texts = texts + text_bytes(&member.group_instance_id);
     size_of_val(member) + texts + member.member_metadata.len() + member.member_assignment.len()
 }
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_groups::ListedGroup;
+use ringlog_wire::{CompactString, ErrorCode};
 
 use super::any::{AnyGroup, OffsetCommitter, RetentionStart};
 use super::classic::{ClassicGroup, ClassicGroupState};
@@ -56,10 +56,10 @@ impl Group {
     pub fn listed(&self, id: &str) -> ListedGroup {
         let any = self.any();
         ListedGroup {
-            group_id: id.to_owned(),
-            protocol_type: any.protocol_type().to_owned(),
-            group_state: any.state_name().into(),
-            group_type: any.kind().into(),
+            group_id: id.into(),
+            protocol_type: any.protocol_type().into(),
+            group_state: CompactString::const_new(any.state_name()),
+            group_type: CompactString::const_new(any.kind()),
         }
     }
 }

@@ -9,15 +9,18 @@
 //!   others are in `unindexed`.
 //! - The index has no empty entries, because any entry ends `allow.everyone.if.no.acl.found`.
 
+mod by_principal;
+
 use std::hash::BuildHasherDefault;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ringlog_wire::Uuid;
 use ringlog_wire::api::delete_acls::DeleteAclsFilter;
+use ringlog_wire::{CompactString, Uuid};
 use rpds::HashTrieMapSync;
 use rustc_hash::FxHasher;
 
+use self::by_principal::ByPrincipal;
 use super::principal::Principal;
 use super::resource::{AclOperation, Resource, ResourceKind};
 use crate::map::PersistentMap;
@@ -41,10 +44,10 @@ pub const ALLOW: i8 = 3;
 pub const WILDCARD: &str = "*";
 
 /// Only administrators choose the keys, so the hash need not resist collisions.
-type Table<V> = HashTrieMapSync<Box<str>, V, BuildHasherDefault<FxHasher>>;
+type Table<V> = HashTrieMapSync<CompactString, V, BuildHasherDefault<FxHasher>>;
 
-/// The ACLs of one resource pattern, by the name of their principal.
-type Pattern = Table<Vec<AclRule>>;
+/// The ACLs of one resource pattern.
+type Pattern = ByPrincipal<AclRule>;
 
 type AclsById = PersistentMap<Uuid, Arc<Acl>>;
 
@@ -138,8 +141,8 @@ impl AclMatches {
     fn add(&mut self, pattern: Option<&Pattern>, principal: &Principal, host: IpAddr) {
         let Some(pattern) = pattern else { return };
         self.is_protected = true;
-        let rules = [&*principal.name, WILDCARD].into_iter().filter_map(|name| pattern.get(name));
-        for rule in rules.flatten().filter(|rule| rule.applies_to(principal, host)) {
+        let rules = [&*principal.name, WILDCARD].into_iter().flat_map(|name| pattern.of(name));
+        for rule in rules.filter(|rule| rule.applies_to(principal, host)) {
             match rule.acl.permission_type {
                 ALLOW => self.allowed |= rule.operations(),
                 _ => self.denied |= rule.operations(),
@@ -171,8 +174,7 @@ impl ResourcePatterns {
 
     fn add(&mut self, rule: AclRule) {
         let acl = Arc::clone(&rule.acl);
-        let pattern = entry(self.table_of(&acl), &acl.resource_name);
-        entry(pattern, principal_of(&acl).1).push(rule);
+        entry(self.table_of(&acl), &acl.resource_name).add(principal_of(&acl).1, rule);
         if acl.pattern_type == PREFIXED {
             let length = acl.resource_name.len();
             match self.prefix_lengths.binary_search_by_key(&length, |it| it.0) {
@@ -184,13 +186,8 @@ impl ResourcePatterns {
 
     fn remove(&mut self, acl: &Acl) {
         let table = self.table_of(acl);
-        let principal = principal_of(acl).1;
         let pattern = entry(table, &acl.resource_name);
-        let rules = entry(pattern, principal);
-        rules.retain(|rule| rule.acl.id != acl.id);
-        if rules.is_empty() {
-            pattern.remove_mut(principal);
-        }
+        pattern.remove(principal_of(acl).1, |rule| rule.acl.id == acl.id);
         if pattern.is_empty() {
             table.remove_mut(&*acl.resource_name);
         }
@@ -269,8 +266,8 @@ impl Acls {
         let Some(patterns) = position_of(acl).map(|at| &self.index[at]) else { return false };
         let table =
             if acl.pattern_type == LITERAL { &patterns.literal } else { &patterns.prefixed };
-        let rules = table.get(&*acl.resource_name).and_then(|it| it.get(principal_of(acl).1));
-        rules.into_iter().flatten().any(|AclRule { acl: other, .. }| {
+        let Some(pattern) = table.get(&*acl.resource_name) else { return false };
+        pattern.of(principal_of(acl).1).any(|AclRule { acl: other, .. }| {
             (other.operation, other.permission_type) == (acl.operation, acl.permission_type)
                 && (&other.principal, &other.host) == (&acl.principal, &acl.host)
         })
@@ -330,11 +327,11 @@ impl Acls {
         let mut rules = Vec::new();
         for pattern in patterns {
             match &filter.principal_filter {
-                Some(principal) => rules.extend(pattern.get(split_principal(principal).1)),
-                None => rules.extend(pattern.values()),
+                Some(principal) => rules.extend(pattern.of(split_principal(principal).1)),
+                None => rules.extend(pattern.all()),
             }
         }
-        let indexed = rules.into_iter().flatten().map(|rule| &*rule.acl);
+        let indexed = rules.into_iter().map(|rule| &*rule.acl);
         indexed.chain(each(&self.unindexed)).collect()
     }
 

@@ -26,14 +26,14 @@ struct Model<'a> {
 fn covers(acl: &Acl, name: &str) -> bool {
     match acl.pattern_type {
         LITERAL => acl.resource_name == name || acl.resource_name == "*",
-        _ => name.starts_with(&acl.resource_name),
+        _ => name.starts_with(acl.resource_name.as_str()),
     }
 }
 
 impl Model<'_> {
     fn says(&self, acl: &Acl, permission: i8, operations: &[AclOperation]) -> bool {
-        [self.principal.to_string(), "User:*".into()].contains(&acl.principal)
-            && [host_text(self.host), "*".into()].contains(&acl.host)
+        [self.principal.to_string(), "User:*".into()].contains(&acl.principal.to_string())
+            && [host_text(self.host), "*".into()].contains(&acl.host.to_string())
             && acl.permission_type == permission
             && operations.iter().chain(&[AclOperation::All]).any(|it| *it as i8 == acl.operation)
     }

@@ -36,7 +36,7 @@ pub fn matches(filter: &DeleteAclsFilter, acl: &Acl) -> bool {
     let is_pattern = match (filter.pattern_type_filter, &filter.resource_name_filter) {
         (MATCH, None) => true,
         (MATCH, Some(it)) if acl.pattern_type == LITERAL => it == name || name == WILDCARD,
-        (MATCH, Some(it)) => it.starts_with(name),
+        (MATCH, Some(it)) => it.starts_with(name.as_str()),
         (pattern_type, wanted) => number(pattern_type, acl.pattern_type) && text(wanted, name),
     };
     is_pattern

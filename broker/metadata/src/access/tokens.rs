@@ -33,7 +33,12 @@ pub struct TokenSettings {
 
 /// The secret of the token `id`. In base64 it is the password of a login with that token.
 pub fn hmac(key: &Secret, id: &str) -> Vec<u8> {
-    ScramHash::Sha512.hmac(key.expose().as_bytes(), id.as_bytes())
+    hmac_with(key)(id.as_bytes())
+}
+
+/// Like [`hmac`], for the ids of many tokens.
+pub fn hmac_with(key: &Secret) -> impl Fn(&[u8]) -> Vec<u8> + use<> {
+    ScramHash::Sha512.hmac_with(key.expose().as_bytes())
 }
 
 /// Reads a principal as a token's record has it: `KIND:NAME`.

@@ -70,7 +70,7 @@ fn what_ringlog_does_not_serve_survives_a_snapshot_unless_it_was_removed() {
     let image = fold.published();
     let quotas = image.quotas.records().map(MetadataRecord::from);
     let acls = image.acls.all().cloned().map(MetadataRecord::from);
-    let records = quotas.chain(acls).chain(image.security.records().cloned());
+    let records = quotas.chain(acls).chain(image.security.records());
     assert_eq!(records.collect::<Vec<_>>(), one_of_each(1));
     let bytes = snapshot::encode(image, NOW_MS);
     assert_eq!(snapshot::decode("cluster", SnapshotId::of(image), &bytes).as_ref(), Ok(image));

@@ -3,6 +3,8 @@
 //! The data begins with the path to its message type: a count and that many indexes, all as zigzag
 //! varints. Each index selects a nested type, and an empty path stands for the file's first type.
 
+use std::collections::HashSet;
+
 use memchr::memmem;
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{decode_varint, encode_varint};
@@ -37,8 +39,7 @@ impl SchemaCodec for ProtobufSchema {
             None => kinds.next().ok_or_else(|| invalid!("the schema has no message type"))?,
         };
         let has_decimals = decimals::is_known(&file);
-        let is_required = |kind: MessageDescriptor| kind.fields().any(|field| field.is_required());
-        let has_required = file.parent_pool().all_messages().any(is_required);
+        let has_required = has_required_fields(&kind);
         let path = path_of(&kind);
         Ok(Box::new(move |text, out| {
             let message = parse(&kind, has_decimals, text)?;
@@ -142,6 +143,24 @@ fn path_of(kind: &MessageDescriptor) -> Vec<u8> {
         encode_varint(2 * number, &mut path);
     }
     path
+}
+
+/// Whether a message of this kind, or any message inside it, can have a `required` field.
+fn has_required_fields(kind: &MessageDescriptor) -> bool {
+    let mut seen = HashSet::new();
+    let mut kinds = vec![kind.clone()];
+    while let Some(kind) = kinds.pop() {
+        if !seen.insert(kind.full_name().to_string()) {
+            continue;
+        }
+        for field in kind.fields() {
+            if field.is_required() {
+                return true;
+            }
+            kinds.extend(field.kind().as_message().cloned());
+        }
+    }
+    false
 }
 
 /// The library encodes a message that lacks a `required` field, but consumers refuse it.

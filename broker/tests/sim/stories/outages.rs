@@ -94,7 +94,7 @@ async fn groups(story: &Story, broker: i32, limit: Duration) -> Vec<String> {
     let response: ListGroupsResponse =
         ask(story, broker, limit, &API, ListGroupsRequest::default()).await;
     assert_eq!(response.error_code, ErrorCode::None);
-    response.groups.into_iter().map(|group| group.group_id).collect()
+    response.groups.into_iter().map(|group| group.group_id.into()).collect()
 }
 
 async fn describe_group(story: &Story, group: &str) -> ErrorCode {

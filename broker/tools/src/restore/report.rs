@@ -14,7 +14,7 @@ use crate::{table, time};
 /// `wall_ms` is the present time, in milliseconds since 1970.
 pub(super) fn render(found: &BucketContents, new: &NewCluster, wall_ms: i64) -> String {
     let BucketContents { metadata, seed, offsets, .. } = found;
-    let users: BTreeSet<_> = seed.security.scram_credentials("").map(|it| &it.name).collect();
+    let users: BTreeSet<_> = seed.security.scram_credentials().map(|it| &it.name).collect();
     let kept = || offsets.iter().filter(|it| has_place(found, it));
     let groups: BTreeSet<_> = kept().flat_map(|it| &it.entries).map(|it| &it.group).collect();
     let offsets_ms = kept().filter_map(|it| it.taken_ms).max();

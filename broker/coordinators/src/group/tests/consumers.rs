@@ -118,7 +118,10 @@ impl Bench {
         let states_filter = texts(states);
         let request = ListGroupsRequest { types_filter, states_filter };
         let told = ask!(self, ListGroups { filters: Arc::new(GroupFilters::of(&request)) });
-        told.groups.into_iter().map(|group| (group.group_id, group.group_state.into())).collect()
+        told.groups
+            .into_iter()
+            .map(|group| (group.group_id.into(), group.group_state.into()))
+            .collect()
     }
 }
 

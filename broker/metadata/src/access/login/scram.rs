@@ -131,7 +131,7 @@ pub(super) fn begin(
 fn made_up_salt(context: &LoginContext<'_>, hash: ScramHash, name: &str) -> (Vec<u8>, i32) {
     let message = format!("{} {name}", hash.id());
     let mut salt = ScramHash::Sha512.hmac(context.cluster_id.as_bytes(), message.as_bytes());
-    let model = context.security.scram_credentials("").next();
+    let model = context.security.scram_credentials().next();
     salt.truncate(model.map_or(16, |it| it.salt.len()));
     // Kafka's tools write a salt as a number in base 36.
     if model.is_some_and(|it| it.salt.iter().all(u8::is_ascii_alphanumeric)) {

@@ -147,14 +147,14 @@ impl Installation {
             return DescribeAclsResponse { error_code, ..Default::default() };
         };
         let denial = AclDescription {
-            principal: format!("User:{USER}"),
+            principal: format!("User:{USER}").into(),
             host: "*".into(),
             operation: AclOperation::Read as i8,
             permission_type: DENY,
         };
         let resources = denials.iter().map(|prefix| DescribeAclsResource {
             resource_type: ResourceKind::Topic as i8,
-            resource_name: prefix.clone(),
+            resource_name: prefix.as_str().into(),
             pattern_type: PREFIXED,
             acls: vec![denial.clone()],
         });

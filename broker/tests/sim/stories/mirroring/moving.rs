@@ -394,7 +394,7 @@ fn read_cluster(admin: &mut Admin) -> ringlog_client::Result<ClusterContents> {
         permission_type: 1,
     };
     let acls: DescribeAclsResponse = admin.call(&describe_acls::API, &any)?;
-    let mut denials = Vec::from_iter(acls.resources.into_iter().map(|it| it.resource_name));
+    let mut denials = Vec::from_iter(acls.resources.into_iter().map(|it| it.resource_name.into()));
     denials.sort();
     let quotas: DescribeClientQuotasResponse =
         admin.call(&describe_client_quotas::API, &DescribeClientQuotasRequest::default())?;

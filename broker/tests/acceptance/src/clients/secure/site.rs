@@ -178,7 +178,7 @@ impl Site {
             resource_type,
             resource_name: prefix.into(),
             resource_pattern_type: prefixed,
-            principal: format!("User:{USER}"),
+            principal: format!("User:{USER}").into(),
             host: "*".into(),
             operation,
             permission_type: allow,
