@@ -24,7 +24,7 @@ use super::partitions::{CopiedPartitions, CopiedTopic, FetcherId, Route};
 use crate::context::Context;
 use crate::message::JobCompletion;
 
-/// How often the leaders and the topic ids are checked while nothing fails.
+/// How often the leaders and the ids of all topics are checked.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the file with the login is read again, so that a new password needs no restart.
 const SECURITY_INTERVAL: Duration = Duration::from_secs(10);
@@ -297,7 +297,10 @@ impl SourceCluster {
     /// Tells the partitions that wait for a route why they get none. The others go on.
     fn metadata_failed(&mut self, cx: &Context<'_>, problem: &MirrorProblem) {
         self.addresses.failed();
-        self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
+        // Failed requests about single topics must not put off the check of all the others.
+        if self.refresh_at <= cx.reactor.now() {
+            self.refresh_at = cx.reactor.now() + REFRESH_INTERVAL;
+        }
         for topic_partition in self.copied.end_wait(&self.copied.waiting_topics()) {
             let has_route = self.copied.partitions[&topic_partition].route.is_some();
             if !has_route && self.copied.is_copying(topic_partition) {
