@@ -19,7 +19,7 @@ use ringlog_wire::records::control::{self, KRaftVersionFeature, VoterEndpoint};
 
 use crate::access::acls::Acls;
 use crate::map::PersistentMap;
-use crate::mirror::TopicPhase;
+use crate::mirror::phase::TopicPhase;
 use crate::quota::ClientQuotas;
 use crate::security::SecurityImage;
 use crate::{broker_config, names};

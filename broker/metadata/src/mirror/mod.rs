@@ -15,12 +15,14 @@
 
 mod change;
 mod difference;
+pub(crate) mod phase;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use change::{ImportedCredential, MirrorChange, MirrorOptions, TopicOfSource, TopicProgress};
 pub use difference::{Difference, DifferenceKind};
+pub use phase::TopicPhase;
 pub use report::{AgentReport, BrokerReport, PartitionReport, TopicEntry};
 use ringlog_wire::Address;
 use serde::de::DeserializeOwned;
@@ -123,28 +125,6 @@ impl Mirror {
     /// The addresses in [`Mirror::source`], or `None` if one of them is invalid.
     pub fn source_addresses(&self) -> Option<Vec<Address>> {
         self.source.split(',').map(|address| Address::parse(address.trim())).collect()
-    }
-}
-
-/// The steps of a mirror topic's life. It passes them in this order, and only
-/// [`TopicPhase::Draining`] can be skipped or taken back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum TopicPhase {
-    /// The leaders copy the source's batches.
-    Copying,
-    /// They go on copying, and the topic is promoted once nothing is missing.
-    Draining,
-    /// They copy no more, and abort the source's open transactions.
-    Sealing,
-    /// The topic takes writes like any other.
-    Promoted,
-}
-
-impl TopicPhase {
-    /// Whether the source's batches are appended in this phase.
-    pub fn copies(self) -> bool {
-        matches!(self, TopicPhase::Copying | TopicPhase::Draining)
     }
 }
 

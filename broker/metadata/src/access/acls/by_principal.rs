@@ -101,20 +101,21 @@ mod tests {
     #[test]
     fn a_list_and_a_table_find_the_same_rules_and_leave_their_clones_alone() {
         for count in [1, LISTED_MAX, LISTED_MAX + 1, 10 * LISTED_MAX] {
-            let name = |rule: usize| format!("user-{}", rule / 2);
+            let name = |number: usize| format!("user-{}", number / 2);
             let mut rules = ByPrincipal::default();
-            for rule in 0..count {
-                rules.add(&name(rule), rule);
+            for number in 0..count {
+                rules.add(&name(number), number);
             }
             assert_eq!(matches!(rules, ByPrincipal::List(_)), count <= LISTED_MAX);
             let before = rules.clone();
-            for rule in 0..count {
-                let expected = Vec::from_iter((rule..count).filter(|other| other / 2 == rule / 2));
-                assert_eq!(Vec::from_iter(rules.of(&name(rule)).copied()), expected);
+            for number in 0..count {
+                let expected =
+                    Vec::from_iter((number..count).filter(|other| other / 2 == number / 2));
+                assert_eq!(Vec::from_iter(rules.of(&name(number)).copied()), expected);
                 assert_eq!(rules.of("stranger").count(), 0);
                 rules.remove("stranger", |_| true);
-                assert_eq!(rules.all().len(), count - rule);
-                rules.remove(&name(rule), |other| *other == rule);
+                assert_eq!(rules.all().len(), count - number);
+                rules.remove(&name(number), |other| *other == number);
             }
             assert!(rules.is_empty(), "an empty pattern protects no resource");
             assert_eq!(before.all().len(), count);
