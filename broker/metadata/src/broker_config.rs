@@ -335,13 +335,25 @@ pub fn kind_of(name: &str) -> Option<ConfigType> {
 
 /// The synonyms of `name`, itself included, highest precedence first.
 pub fn synonyms_of(name: &str) -> Vec<&str> {
-    let group = GROUPS.iter().find(|group| group.contains(&name));
-    match group {
+    static BY_NAME: LazyLock<FxHashMap<&str, &[&str]>> = LazyLock::new(|| {
+        GROUPS.iter().flat_map(|group| group.iter().map(|name| (*name, *group))).collect()
+    });
+    match BY_NAME.get(name) {
         // The scheduler interval is a synonym of `log.flush.interval.ms`, but not the other way
         // round.
         Some(group) if name != "log.flush.scheduler.interval.ms" => group.to_vec(),
         _ => vec![name],
     }
+}
+
+/// The value of `name` among a broker's or the cluster's dynamic `configs`. Apache Kafka's
+/// controllers store these unchecked, and brokers ignore invalid ones.
+pub(crate) fn valid_value<'a>(
+    configs: &'a BTreeMap<String, String>,
+    name: &str,
+) -> Option<&'a str> {
+    let value = configs.get(name)?;
+    (!is_static(name) && check_one(name, value).is_ok()).then_some(value)
 }
 
 /// True for settings that the broker reads at its start only.

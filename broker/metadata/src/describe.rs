@@ -5,13 +5,13 @@
 //! then of their name, starting at the first with the requested name. So `retention.ms` has no
 //! synonyms while only `log.retention.hours` is set, although that value applies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
 
 use crate::broker_config::BrokerSetting;
 use crate::config_value::ConfigType;
-use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::image::{Configs, RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::topic_config::{ConfigSource, ConfigSources};
 use crate::{broker_config, config_docs, group_config, no_effect, topic_config, unused_config};
 
@@ -52,8 +52,6 @@ pub struct ConfigEntry {
 #[derive(Default)]
 pub struct InheritedConfigs(FxHashMap<&'static str, ConfigEntry>);
 
-type Configs = BTreeMap<String, String>;
-
 impl ConfigSources<'_> {
     fn dynamic(&self, resource: &str) -> Option<&Configs> {
         self.image.configs_of(RESOURCE_BROKER, resource).map(|configs| &**configs)
@@ -67,11 +65,6 @@ impl ConfigSources<'_> {
     /// The value of a broker setting in the metadata log: this broker's, else the cluster's.
     pub fn dynamic_value(&self, name: &str) -> Option<&str> {
         self.image.broker_config(self.node_id, name).or_else(|| self.image.cluster_config(name))
-    }
-
-    /// The settings in the metadata log for this broker, and those for all brokers.
-    fn all_dynamic(&self) -> [Option<&Configs>; 2] {
-        [self.dynamic(&self.node_id.to_string()), self.dynamic("")]
     }
 
     /// Every source that has a value for a broker setting.

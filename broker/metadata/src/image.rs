@@ -56,6 +56,9 @@ impl MetadataPosition {
     }
 }
 
+/// The settings of one resource, by their names.
+pub type Configs = BTreeMap<String, String>;
+
 /// The metadata of the cluster at one offset of its log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetadataImage {
@@ -417,12 +420,8 @@ impl MetadataImage {
         self.valid_broker_config("", name)
     }
 
-    /// Apache Kafka's controllers store broker configs unchecked, and brokers ignore invalid ones.
     pub(crate) fn valid_broker_config(&self, broker: &str, name: &str) -> Option<&str> {
-        let is_valid = |value: &&str| {
-            !broker_config::is_static(name) && broker_config::check_one(name, value).is_ok()
-        };
-        self.config(RESOURCE_BROKER, broker, name).filter(is_valid)
+        broker_config::valid_value(self.configs_of(RESOURCE_BROKER, broker)?, name)
     }
 
     /// All settings of a resource, if it has any.
@@ -432,6 +431,11 @@ impl MetadataImage {
 
     fn config(&self, kind: i8, resource: &str, name: &str) -> Option<&str> {
         self.configs_of(kind, resource)?.get(name).map(String::as_str)
+    }
+
+    /// A copy that does not keep this image's ACLs in memory.
+    pub fn without_acls(&self) -> MetadataImage {
+        MetadataImage { acls: Arc::default(), ..self.clone() }
     }
 
     /// The metadata version whose record versions a writer must use.

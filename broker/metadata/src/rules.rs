@@ -13,9 +13,9 @@ use ringlog_wire::batch::{Compression, TimestampType};
 
 use crate::config_value::{is_true, trim};
 use crate::defaults::BrokerDefaults;
-use crate::image::RESOURCE_TOPIC;
+use crate::image::{Configs, RESOURCE_TOPIC};
 use crate::internal_topics::{CoordinatorKind, SCHEMAS_TOPIC};
-use crate::topic_config::ConfigSources;
+use crate::topic_config::{ConfigSources, InheritedValues};
 use crate::{broker_config, tiering, topic_config};
 
 const FLUSH_MESSAGES: &str = "flush.messages";
@@ -102,13 +102,19 @@ impl Default for TopicRules {
 struct TopicConfigValues<'a> {
     sources: ConfigSources<'a>,
     topic: &'a str,
+    own: Option<&'a Configs>,
+    inherited: InheritedValues<'a>,
 }
 
-impl TopicConfigValues<'_> {
+impl<'a> TopicConfigValues<'a> {
+    fn new(sources: ConfigSources<'a>, topic: &'a str) -> TopicConfigValues<'a> {
+        let own = sources.image.configs_of(RESOURCE_TOPIC, topic).map(|own| &**own);
+        TopicConfigValues { sources, topic, own, inherited: sources.inherited() }
+    }
+
     fn text(&self, name: &str) -> String {
         let setting = topic_config::find(name).expect("named in this file");
-        let own = self.sources.image.configs_of(RESOURCE_TOPIC, self.topic);
-        trim(&self.sources.effective(own.map(|own| &**own), setting).value).to_string()
+        trim(&self.inherited.effective(self.own, setting).0).to_string()
     }
 
     fn number(&self, name: &str) -> i64 {
@@ -178,8 +184,8 @@ impl TopicConfigValues<'_> {
         if CoordinatorKind::of_topic(self.topic).is_none() {
             return own;
         }
-        // A name that no topic has yields the default durability.
-        let own = own.max(TopicConfigValues { topic: "", ..*self }.own_durability());
+        let default = TopicConfigValues { own: None, ..*self }.own_durability();
+        let own = own.max(default);
         let image = self.sources.image;
         let asks_for_flushes = |value: &str| value.parse().is_ok_and(|count: i64| count == 1);
         if image.topic_config_values(FLUSH_MESSAGES).any(asks_for_flushes) {
@@ -192,7 +198,7 @@ impl TopicConfigValues<'_> {
 
 /// The effective durability of `topic`. That of a coordinator's log depends on all other topics.
 pub fn durability(sources: ConfigSources<'_>, topic: &str) -> Durability {
-    TopicConfigValues { sources, topic }.durability()
+    TopicConfigValues::new(sources, topic).durability()
 }
 
 fn durability_of(value: &str) -> Durability {
@@ -205,7 +211,7 @@ fn durability_of(value: &str) -> Durability {
 impl TopicRules {
     /// The rules of `topic`.
     pub fn of(sources: ConfigSources<'_>, topic: &str) -> TopicRules {
-        let values = TopicConfigValues { sources, topic };
+        let values = TopicConfigValues::new(sources, topic);
         let inflated_record_bytes_max = values.number("max.decompressed.message.bytes");
         // A limit that somebody has chosen must hold, and only decompression can enforce it.
         let limits_records = inflated_record_bytes_max < INFLATED_RECORD_BYTES_DEFAULT;
@@ -237,7 +243,7 @@ impl TopicRules {
 
 /// The settings of a log of `topic`.
 pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: &str) -> LogConfig {
-    let values = TopicConfigValues { sources, topic };
+    let values = TopicConfigValues::new(sources, topic);
     let at_least = |name: &str, low: i64| values.number(name).max(low) as u64;
     let internal = topic_config::INTERNAL_SEGMENT_BYTES.name;
     let segment_setting =

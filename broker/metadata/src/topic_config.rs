@@ -4,15 +4,16 @@
 //! The table and the error messages were printed from Kafka 4.3.1's running `LogConfig` class.
 //! Invariant: a value in the metadata image has passed [`check`], so it can always be parsed.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::InvalidSetting;
 use crate::config_value::{
     CODECS, ConfigType, DURABILITIES, INT_MAX, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
     VALIDATIONS, check_size, check_value, is_true, list_items, trim,
 };
-use crate::image::{MetadataImage, RESOURCE_TOPIC};
+use crate::image::{Configs, MetadataImage, RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::tiering::{AS_TOTAL, SYSTEM_ENABLE};
+use crate::{InvalidSetting, broker_config};
 
 /// The setting that chooses when a record of the topic counts as acknowledged.
 pub const DURABILITY: &str = "ringlog.durability";
@@ -260,30 +261,66 @@ pub struct ConfigSources<'a> {
     pub node_id: i32,
 }
 
-impl ConfigSources<'_> {
-    /// The effective value of a topic setting and its source. In order of precedence: the topic,
-    /// this broker, the cluster, the static configuration, the default.
+/// What a topic inherits from the broker and the cluster. Finding these maps takes longer than a
+/// lookup in them, so code that needs many settings finds them once.
+#[derive(Clone, Copy)]
+pub(crate) struct InheritedValues<'a> {
+    broker: Option<&'a Configs>,
+    cluster: Option<&'a Configs>,
+    statics: &'a Configs,
+}
+
+impl<'a> InheritedValues<'a> {
+    /// See [`ConfigSources::effective`].
     pub fn effective(
-        &self,
-        topic: Option<&BTreeMap<String, String>>,
+        self,
+        topic: Option<&'a Configs>,
         setting: &TopicConfigDef,
-    ) -> EffectiveSetting {
-        let name = setting.name;
-        if let Some(value) = topic.and_then(|topic| topic.get(name)) {
-            return EffectiveSetting { name, value: value.clone(), source: ConfigSource::Topic };
+    ) -> (Cow<'a, str>, ConfigSource) {
+        if let Some(value) = topic.and_then(|topic| topic.get(setting.name)) {
+            return (value.into(), ConfigSource::Topic);
         }
-        for (broker_name, unit) in setting.brokers {
+        for (name, unit) in setting.brokers {
+            let dynamic = |configs: Option<&'a Configs>| broker_config::valid_value(configs?, name);
             let found = [
-                (self.image.broker_config(self.node_id, broker_name), ConfigSource::Broker),
-                (self.image.cluster_config(broker_name), ConfigSource::Cluster),
-                (self.statics.get(*broker_name).map(String::as_str), ConfigSource::Static),
+                (dynamic(self.broker), ConfigSource::Broker),
+                (dynamic(self.cluster), ConfigSource::Cluster),
+                (self.statics.get(*name).map(String::as_str), ConfigSource::Static),
             ];
             let set = found.into_iter().find_map(|(value, source)| value.zip(Some(source)));
             if let Some((value, source)) = set {
-                return EffectiveSetting { name, value: in_units(value, *unit), source };
+                return (in_units(value, *unit), source);
             }
         }
-        EffectiveSetting { name, value: setting.default.to_string(), source: ConfigSource::Default }
+        (setting.default.into(), ConfigSource::Default)
+    }
+
+    fn effective_setting(
+        self,
+        topic: Option<&Configs>,
+        setting: &TopicConfigDef,
+    ) -> EffectiveSetting {
+        let (value, source) = self.effective(topic, setting);
+        EffectiveSetting { name: setting.name, value: value.into_owned(), source }
+    }
+}
+
+impl<'a> ConfigSources<'a> {
+    /// The settings in the metadata log for this broker, and those for all brokers.
+    pub(crate) fn all_dynamic(&self) -> [Option<&'a Configs>; 2] {
+        let of = |broker| self.image.configs_of(RESOURCE_BROKER, broker).map(|it| &**it);
+        [&self.node_id.to_string(), ""].map(of)
+    }
+
+    pub(crate) fn inherited(&self) -> InheritedValues<'a> {
+        let [broker, cluster] = self.all_dynamic();
+        InheritedValues { broker, cluster, statics: self.statics }
+    }
+
+    /// The effective value of a topic setting and its source. In order of precedence: the topic,
+    /// this broker, the cluster, the static configuration, the default.
+    pub fn effective(&self, topic: Option<&Configs>, setting: &TopicConfigDef) -> EffectiveSetting {
+        self.inherited().effective_setting(topic, setting)
     }
 
     /// How many in-sync replicas a commit needs in a partition that has this many `replicas`.
@@ -295,15 +332,16 @@ impl ConfigSources<'_> {
 
     /// Every effective setting of a topic, as CreateTopics (v5+) returns them.
     pub fn effective_all(&self, topic: Option<&BTreeMap<String, String>>) -> Vec<EffectiveSetting> {
-        shown(topic).map(|setting| self.effective(topic, setting)).collect()
+        let inherited = self.inherited();
+        shown(topic).map(|setting| inherited.effective_setting(topic, setting)).collect()
     }
 }
 
 /// Converts a broker setting in hours or minutes to milliseconds. A value that is negative or not a
 /// number is returned unchanged.
-fn in_units(value: &str, unit: i64) -> String {
+fn in_units(value: &str, unit: i64) -> Cow<'_, str> {
     match trim(value).parse::<i64>() {
-        Ok(number) if unit > 1 && number >= 0 => number.saturating_mul(unit).to_string(),
-        _ => value.to_string(),
+        Ok(number) if unit > 1 && number >= 0 => number.saturating_mul(unit).to_string().into(),
+        _ => value.into(),
     }
 }

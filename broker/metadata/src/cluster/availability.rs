@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::image::NO_LEADER;
-use crate::rules::TopicRules;
 use crate::topic_config::ConfigSources;
 use crate::{BrokerImage, PartitionImage, TopicImage};
 
@@ -108,7 +107,8 @@ pub fn is_under_min_isr(
     partition: &PartitionImage,
 ) -> bool {
     let in_sync = partition.isr.len();
-    in_sync < partition.replicas.len() && in_sync < TopicRules::of(sources, topic).min_isr
+    let replicas = partition.replicas.len();
+    in_sync < replicas && in_sync < sources.min_isr(topic, replicas)
 }
 
 fn is_behind(partition: &PartitionImage, broker: &i32) -> bool {
