@@ -55,9 +55,11 @@ pub trait TopicsView {
     fn version(&self) -> i64;
     /// The version of the last topic that was created; at most [`TopicsView::version`].
     fn created_version(&self) -> i64;
-    /// The racks of a partition's replicas, sorted.
-    fn racks(&self, _topic: Uuid, _index: i32) -> Vec<&str> {
-        Vec::new()
+    /// Calls `visit` for each partition of a topic in turn, with its index and the sorted racks of
+    /// its replicas.
+    fn visit_racks(&self, topic: Uuid, visit: &mut dyn FnMut(i32, &[&str])) {
+        let count = self.with_id(topic).map_or(0, |(_, count)| count);
+        (0..count).for_each(|index| visit(index, &[]));
     }
     /// What a `consumer.*` setting is for a group now, in milliseconds; `None` leaves the value
     /// that the coordinator started with.
@@ -106,13 +108,16 @@ impl TopicsView for ImageView<'_> {
         self.created_version
     }
 
-    fn racks(&self, topic: Uuid, index: i32) -> Vec<&str> {
+    fn visit_racks(&self, topic: Uuid, visit: &mut dyn FnMut(i32, &[&str])) {
         let image = self.metadata.image;
-        let replicas = image.partition(topic, index).into_iter().flat_map(|it| &it.replicas);
-        let mut racks: Vec<_> =
-            replicas.filter_map(|id| image.brokers.get(id)?.rack.as_deref()).collect();
-        racks.sort_unstable();
-        racks
+        let mut racks = Vec::new();
+        for (index, partition) in image.topic(topic).into_iter().flat_map(|it| &it.partitions) {
+            racks.clear();
+            let brokers = partition.replicas.iter().filter_map(|id| image.brokers.get(id));
+            racks.extend(brokers.filter_map(|broker| broker.rack.as_deref()));
+            racks.sort_unstable();
+            visit(*index, &racks);
+        }
     }
 
     fn group_millis(&self, group_id: &str, name: &str) -> Option<i32> {

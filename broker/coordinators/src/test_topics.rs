@@ -89,9 +89,11 @@ impl TopicsView for TestTopics {
         self.created_version
     }
 
-    fn racks(&self, _: Uuid, _: i32) -> Vec<&str> {
-        self.rack_lookups.update(|count| count + 1);
-        self.racks.clone()
+    fn visit_racks(&self, topic: Uuid, visit: &mut dyn FnMut(i32, &[&str])) {
+        for index in 0..self.with_id(topic).map_or(0, |(_, count)| count) {
+            self.rack_lookups.update(|count| count + 1);
+            visit(index, &self.racks);
+        }
     }
 
     fn share_settings(&self, _: &str) -> ShareSettings {

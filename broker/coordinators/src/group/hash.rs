@@ -26,22 +26,24 @@ pub(super) struct HashedTopic<'a> {
 }
 
 impl HashedTopic<'_> {
-    fn hash(&self) -> u64 {
-        let mut bytes = vec![0u8];
+    /// `bytes` is a buffer that the topics of a group share.
+    fn hash(&self, bytes: &mut Vec<u8>) -> u64 {
+        bytes.clear();
+        bytes.push(0);
         let (most, least) = self.id.as_bytes().split_at(8);
         bytes.extend(most.iter().rev());
         bytes.extend(least.iter().rev());
-        put_string(&mut bytes, self.name);
+        put_string(bytes, self.name);
         bytes.extend(self.partitions.to_le_bytes());
-        for partition in 0..self.partitions {
+        self.view.visit_racks(self.id, &mut |partition, racks| {
             bytes.extend(partition.to_le_bytes());
-            for rack in self.view.racks(self.id, partition) {
+            for rack in racks {
                 let units = rack.encode_utf16().count() as i32;
                 bytes.extend(units.to_le_bytes());
-                put_string(&mut bytes, rack);
+                put_string(bytes, rack);
             }
-        }
-        XxHash3_64::oneshot(&bytes)
+        });
+        XxHash3_64::oneshot(bytes)
     }
 }
 
@@ -55,8 +57,9 @@ fn put_string(bytes: &mut Vec<u8>, text: &str) {
 /// The hash of a group's topics. `topics` must be sorted by name.
 pub(super) fn of_group<'a>(topics: impl Iterator<Item = HashedTopic<'a>>) -> i64 {
     let mut bytes = Vec::new();
+    let mut of_topic = Vec::new();
     for topic in topics {
-        bytes.extend(topic.hash().to_le_bytes());
+        bytes.extend(topic.hash(&mut of_topic).to_le_bytes());
     }
     if bytes.is_empty() { 0 } else { XxHash3_64::oneshot(&bytes) as i64 }
 }

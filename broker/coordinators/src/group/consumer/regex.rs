@@ -113,8 +113,14 @@ fn build(pattern: &str) -> Result<CompiledRegex, RegexError> {
     let text = translated(pattern)?;
     let ignores_case = ignores_case(&text)?;
     let whole = format!(r"\A(?:{text})\z");
-    let syntax = syntax::Config::new().unicode(!ignores_case).octal(true).utf8(false);
-    let tree = syntax::parse_with(&whole, &syntax).map_err(|error| {
+    let syntax = syntax::Config::new().octal(true).utf8(false);
+    // Topic names are ASCII, for which both modes mean the same. A Unicode class, even `.`, takes
+    // far longer to compile, so that mode is only for the expressions that need its syntax.
+    let tree = match syntax::parse_with(&whole, &syntax.unicode(false)) {
+        Err(_) if !ignores_case => syntax::parse_with(&whole, &syntax.unicode(true)),
+        parsed => parsed,
+    };
+    let tree = tree.map_err(|error| {
         // The last line describes the error. The earlier lines only show its position.
         let text = error.to_string();
         let last = text.lines().last().unwrap_or_default();

@@ -11,8 +11,10 @@ use crate::group::hash::{HashedTopic, of_group};
 #[test]
 fn rule_76_the_hash_is_kafkas() {
     let id = Uuid([1, 2, 3, 4, 5, 6, 7, 8, 17, 18, 19, 20, 21, 22, 23, 24]);
-    let plain = TestTopics::default();
+    let mut plain = TestTopics::default();
+    plain.put("orders", id, 3);
     let mut in_rack = TestTopics::default();
+    in_rack.put("payments-with-a-long-name", id, 40);
     in_rack.racks = vec!["rack-a"];
     let orders = || HashedTopic { id, name: "orders", partitions: 3, view: &plain };
     let payments =
