@@ -204,8 +204,7 @@ impl SourceFetcher {
             // Also the partitions that the session has may want to be verified again.
             self.due.clone_from(&self.members);
         }
-        let has_ids = copied.topics.values().all(|topic| !topic.source_id.is_zero());
-        let api = match (self.was_redirected, has_ids) {
+        let api = match (self.was_redirected, copied.has_source_ids()) {
             (true, _) => &FETCH_FROM_LEADER,
             (false, true) => &fetch::API,
             (false, false) => &FETCH_BY_NAME,

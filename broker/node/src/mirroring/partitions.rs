@@ -76,6 +76,10 @@ pub struct CopiedPartitions {
     /// By the ids of this cluster's topics.
     pub topics: BTreeMap<Uuid, CopiedTopic>,
     pub partitions: BTreeMap<TopicPartition, CopiedPartition>,
+    /// The topics in a phase that copies. Each turn asks whether there is one.
+    copying: BTreeSet<Uuid>,
+    /// The topics whose source has no id. Each fetch asks whether there is one.
+    without_source_id: BTreeSet<Uuid>,
     /// The topics with partitions that wait for a route, each with the earliest time for one.
     waiting: BTreeMap<Uuid, Instant>,
     /// The earliest of those times.
@@ -135,6 +139,7 @@ impl CopiedPartitions {
             state.source_id.as_ref().and_then(|id| id.parse().ok()).unwrap_or(Uuid::ZERO);
         let topic = CopiedTopic { name: partition.topic.name.to_string(), state, source_id };
         self.topics.insert(replica.topic_partition().topic, topic);
+        self.index_topic(replica.topic_partition().topic);
         self.unroute(replica.topic_partition(), cx.reactor.now());
         let copied = CopiedPartition {
             log_key,
@@ -170,6 +175,7 @@ impl CopiedPartitions {
             }
         }
         topic.state = new;
+        self.index_topic(id);
         for topic_partition in changed {
             self.interrupt(cx, topic_partition);
         }
@@ -203,6 +209,31 @@ impl CopiedPartitions {
         if let Some(route) = copied.route.take() {
             self.unrouted.push((route.fetcher, topic_partition));
         }
+    }
+
+    /// Updates the sets of topics after the topic `id` was added, changed or removed.
+    fn index_topic(&mut self, id: Uuid) {
+        let topic = self.topics.get(&id);
+        for (set, belongs) in [
+            (&mut self.copying, topic.is_some_and(|it| it.state.phase.copies())),
+            (&mut self.without_source_id, topic.is_some_and(|it| it.source_id.is_zero())),
+        ] {
+            if belongs {
+                set.insert(id)
+            } else {
+                set.remove(&id)
+            };
+        }
+    }
+
+    /// Whether any topic is in a phase that copies.
+    pub fn has_copying_topic(&self) -> bool {
+        !self.copying.is_empty()
+    }
+
+    /// Whether the source has an id for each topic.
+    pub fn has_source_ids(&self) -> bool {
+        self.without_source_id.is_empty()
     }
 
     /// The earliest time at which a partition without a route may get one.
@@ -434,6 +465,7 @@ impl CopiedPartitions {
         }
         if self.partitions.range(partitions_of(id)).next().is_none() {
             self.topics.remove(&id);
+            self.index_topic(id);
             self.waiting.remove(&id);
         }
     }

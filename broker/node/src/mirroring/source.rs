@@ -161,8 +161,7 @@ impl SourceCluster {
 
     /// Whether the source is needed.
     fn is_active(&self) -> bool {
-        !self.mirror.is_paused
-            && self.copied.topics.values().any(|topic| topic.state.phase.copies())
+        !self.mirror.is_paused && self.copied.has_copying_topic()
     }
 
     /// Call this once a second.

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ringlog_client::{Admin, Error, Result, now, sleep};
+use ringlog_client::{Admin, Error, Result, now};
 use ringlog_metadata::mirror::{MirrorChange, MirrorOptions};
 use ringlog_mirror::{cluster, source};
 
@@ -24,7 +24,7 @@ use self::access::CopyArgs;
 use self::check::{CheckArgs, LeftOut};
 use self::chosen::{ChosenTopics, unpromoted};
 use self::defaults::ReleaseArgs;
-use self::poller::POLL_INTERVAL;
+use self::poller::StatusPoller;
 use self::way_back::CheckBackArgs;
 use crate::connect::ConnectArgs;
 use crate::output::{confirm, printable, say};
@@ -235,9 +235,9 @@ fn create(admin: &mut Admin, name: &str, options: &OptionArgs, timeout: Duration
     cluster::alter(admin, name, &MirrorChange::Create(options.checked()?))?;
     let deadline = now() + timeout;
     let mut status = cluster::status(admin, name)?;
+    let mut poller = StatusPoller::new(name);
     while status.agent.is_none() && now() < deadline {
-        sleep(POLL_INTERVAL);
-        status = cluster::status(admin, name)?;
+        status = poller.next(admin)?;
     }
     // The first broker that was asked may have answered before the agent had created the topics.
     let status = cluster::status(admin, name)?;

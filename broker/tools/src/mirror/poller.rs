@@ -8,6 +8,10 @@ use ringlog_mirror::status::MirrorStatus;
 
 /// How often a command that waits asks for the status.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The status of thousands of topics takes long. A command then pauses for so many times as long,
+/// up to [`POLL_INTERVAL_MAX`], so that it does not slow down the work that it waits for.
+const PAUSE_FACTOR: u32 = 10;
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// For how long a command that waits goes on while the cluster does not answer.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
@@ -15,20 +19,24 @@ const OUTAGE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct StatusPoller<'a> {
     name: &'a str,
     answered_at: Instant,
+    pause: Duration,
 }
 
 impl<'a> StatusPoller<'a> {
     pub fn new(name: &'a str) -> StatusPoller<'a> {
-        StatusPoller { name, answered_at: now() }
+        StatusPoller { name, answered_at: now(), pause: POLL_INTERVAL }
     }
 
     pub fn next(&mut self, admin: &mut Admin) -> Result<MirrorStatus> {
         loop {
-            sleep(POLL_INTERVAL);
+            sleep(self.pause);
+            let asked_at = now();
             match cluster::status(admin, self.name) {
                 Err(error) if error.is_transient() && now() - self.answered_at < OUTAGE_MAX => {}
                 result => {
                     self.answered_at = now();
+                    let pause = PAUSE_FACTOR * (self.answered_at - asked_at);
+                    self.pause = pause.clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
                     return result;
                 }
             }
