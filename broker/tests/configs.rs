@@ -559,7 +559,11 @@ fn a_groups_settings_are_described_listed_and_kept_over_a_restart() {
         let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
         let response: ListConfigResourcesResponse =
             client.call(&list_config_resources::API, 1, &request);
-        response.config_resources.into_iter().map(|resource| resource.resource_name).collect()
+        response
+            .config_resources
+            .into_iter()
+            .map(|resource| resource.resource_name.into())
+            .collect()
     };
     let broker = Broker::start();
     set(&mut broker.client(), GROUP, "g", &["consumer.session.timeout.ms=50000"]);

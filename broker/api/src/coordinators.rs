@@ -27,8 +27,9 @@ const OFFSETS_HELD: usize = 6;
 /// Removes duplicate ids, keeping each first occurrence. Kafka answers duplicates twice, but
 /// removing them here keeps a response from growing beyond the state that it describes.
 pub(crate) fn each_once(mut ids: Vec<String>) -> Vec<String> {
-    let mut seen = HashSet::new();
-    ids.retain(|id| seen.insert(id.clone()));
+    let mut seen = HashSet::with_capacity(ids.len());
+    let mut is_first = Vec::from_iter(ids.iter().map(|id| seen.insert(id))).into_iter();
+    ids.retain(|_| is_first.next().expect("each id has an entry"));
     ids
 }
 

@@ -44,17 +44,14 @@ pub fn handle(
 }
 
 fn resources(metadata: &MetadataCache, kind: i8) -> Vec<ConfigResource> {
-    let names: Vec<String> = match kind {
-        RESOURCE_TOPIC => metadata.image.topic_ids.keys().map(ToString::to_string).collect(),
+    let resource = |name: &str| ConfigResource { resource_name: name.into(), resource_type: kind };
+    match kind {
+        RESOURCE_TOPIC => metadata.image.topic_ids.keys().map(|name| resource(name)).collect(),
         RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
             let brokers = metadata.image.brokers.values().filter(|broker| !broker.fenced);
-            brokers.map(|broker| broker.id.to_string()).collect()
+            brokers.map(|broker| resource(&broker.id.to_string())).collect()
         }
-        RESOURCE_GROUP => {
-            group_config::configured_groups(&metadata.image).map(String::from).collect()
-        }
+        RESOURCE_GROUP => group_config::configured_groups(&metadata.image).map(resource).collect(),
         _ => Vec::new(),
-    };
-    let resource = |resource_name| ConfigResource { resource_name, resource_type: kind };
-    names.into_iter().map(resource).collect()
+    }
 }

@@ -3,6 +3,7 @@
 //! v0: client metrics subscriptions only, as ListClientMetricsResources.  v1: every kind.
 
 use super::Api;
+use crate::CompactString;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
@@ -36,7 +37,7 @@ messages! {
     /// A resource that has settings.
     ConfigResource, flexible 0 {
         /// The resource's name.
-        resource_name: String => 0+;
+        resource_name: CompactString => 0+;
         /// The resource type: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8 => 1+ ignorable, default 16;
     }
