@@ -4,8 +4,10 @@
 //! authorizer answers SECURITY_DISABLED, as Kafka does. Tools such as MirrorMaker 2 take that code
 //! as the sign to leave ACLs alone.
 
+use std::sync::Arc;
+
 use ringlog_metadata::MetadataError;
-use ringlog_metadata::access::acls::Acl;
+use ringlog_metadata::access::acls::{Acl, Acls};
 use ringlog_metadata::access::filter;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_acls::DeleteAclsFilter;
@@ -20,10 +22,24 @@ use crate::controller::{ControllerCall, ControllerOutcome, Handled};
 use crate::guard::AccessPolicy;
 
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
+/// The usual bytes of an ACL in a DescribeAcls response.
+const DESCRIPTION_BYTES: usize = 64;
 
 /// Answers a DescribeAcls request.
-pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
-    request.respond(|body| list(metadata.policy(), body))
+pub fn describe(
+    metadata: &MetadataCache,
+    request: &Request<'_>,
+    body: DescribeAclsRequest,
+) -> HandlerOutcome {
+    let asked = match filter_of(metadata.policy(), body) {
+        Ok(asked) => asked,
+        Err(refusal) => {
+            return HandlerOutcome::Respond(request.response_target().respond(&refusal));
+        }
+    };
+    let acls = Arc::clone(&metadata.image.acls);
+    let response_bytes = DESCRIPTION_BYTES * acls.candidate_count(&asked);
+    request.respond_off_shard(response_bytes, move || list(&acls, &asked))
 }
 
 /// Like [`describe`], on the controller listener.
@@ -31,11 +47,18 @@ pub(crate) fn describe_on_controller(
     call: &mut ControllerCall<'_>,
     request: &Request<'_>,
 ) -> Handled {
-    let response = list(call.policy, Message::read(request.version, request.body)?);
+    let response = match filter_of(call.policy, Message::read(request.version, request.body)?) {
+        Ok(asked) => list(call.policy.acls, &asked),
+        Err(refusal) => refusal,
+    };
     Ok(ControllerOutcome::Now(request.response_target().respond(&response).bytes))
 }
 
-fn list(policy: AccessPolicy<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
+/// A request's filter, or the response that refuses it.
+fn filter_of(
+    policy: AccessPolicy<'_>,
+    request: DescribeAclsRequest,
+) -> Result<DeleteAclsFilter, DescribeAclsResponse> {
     let asked = DeleteAclsFilter {
         resource_type_filter: request.resource_type_filter,
         resource_name_filter: request.resource_name_filter,
@@ -46,19 +69,22 @@ fn list(policy: AccessPolicy<'_>, request: DescribeAclsRequest) -> DescribeAclsR
         permission_type: request.permission_type,
     };
     let text = "No Authorizer is configured on the broker";
-    let disabled = MetadataError::new(ErrorCode::SecurityDisabled, text);
-    if let Err(error) = policy.authorizer.ok_or(disabled).and(filter::check(&asked)) {
-        return DescribeAclsResponse {
+    let disabled = || MetadataError::new(ErrorCode::SecurityDisabled, text);
+    match policy.authorizer.ok_or_else(disabled).and(filter::check(&asked)) {
+        Ok(()) => Ok(asked),
+        Err(error) => Err(DescribeAclsResponse {
             error_code: error.code,
             error_message: Some(error.message),
             ..Default::default()
-        };
+        }),
     }
+}
+
+fn list(acls: &Acls, asked: &DeleteAclsFilter) -> DescribeAclsResponse {
     // An ACL's texts are rarely in the CPU's cache, so each is visited only once.
     let mut resources = Vec::new();
     let mut positions = FxHashMap::default();
-    for acl in policy.acls.candidates(&asked).into_iter().filter(|acl| filter::matches(&asked, acl))
-    {
+    for acl in acls.candidates(asked).into_iter().filter(|acl| filter::matches(asked, acl)) {
         let Acl { resource_type, pattern_type, operation, permission_type, .. } = *acl;
         let pattern = (resource_type, &acl.resource_name, pattern_type);
         let position = *positions.entry(pattern).or_insert(resources.len());

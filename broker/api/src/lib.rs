@@ -60,6 +60,7 @@ pub mod list_transactions;
 pub mod metadata;
 pub mod metadata_cache;
 pub mod mirrors;
+pub mod off_shard;
 mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;

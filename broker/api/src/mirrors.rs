@@ -5,17 +5,21 @@
 //! brokers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ringlog_config::InvalidValue;
 use ringlog_metadata::MetadataError;
 use ringlog_metadata::access::Principal;
-use ringlog_metadata::mirror::{self, BrokerReport, MirrorChange};
+use ringlog_metadata::mirror::{self, BrokerReport, MirrorChange, TopicEntry};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::mirror::{AlterMirrorRequest, DescribeMirrorsRequest, DescribeMirrorsResponse};
 
 use crate::controller::{ControllerCall, Handled, status};
 use crate::outcome::{Check, OwnRequest};
 use crate::{HandlerOutcome, MetadataCache, Request, forward};
+
+/// The usual bytes of a topic or a partition in a [`BrokerReport`].
+const ENTRY_BYTES: usize = 512;
 
 /// Forwards an AlterMirror request.
 pub fn alter(
@@ -80,17 +84,25 @@ pub fn describe(
     body: DescribeMirrorsRequest,
 ) -> HandlerOutcome {
     let own = metadata.status.lock().mirrors.clone();
-    let mut reports = BTreeMap::new();
-    for (name, definition) in metadata.image.mirrors() {
-        if body.name.as_ref().is_some_and(|wanted| *wanted != name) {
-            continue;
+    let mut mirrors = metadata.image.mirrors();
+    mirrors.retain(|name, _| body.name.as_ref().is_none_or(|wanted| wanted == name));
+    let topics: usize = mirrors.keys().map(|name| metadata.image.mirror_size(name)).sum();
+    let partitions = own.all_partitions().filter(|it| mirrors.contains_key(&it.mirror)).count();
+    let image = Arc::clone(&metadata.image);
+    let defaults = BrokerReport::defaults_of(metadata.config_sources());
+    request.respond_off_shard(ENTRY_BYTES * (topics + partitions), move || {
+        let mut reports = BTreeMap::new();
+        for (name, mirror) in mirrors {
+            let report = BrokerReport {
+                mirror,
+                topics: TopicEntry::all_of(&image, &name),
+                partitions: own.all_partitions().filter(|it| it.mirror == name).cloned().collect(),
+                agent: own.agents.get(&name).map(|agent| (**agent).clone()),
+                defaults: defaults.clone(),
+            };
+            reports.insert(name, report);
         }
-        let mut report = BrokerReport::of_metadata(metadata.config_sources(), &name, definition);
-        report.partitions.extend(own.all_partitions().filter(|it| it.mirror == name).cloned());
-        report.agent = own.agents.get(&name).map(|agent| (**agent).clone());
-        reports.insert(name, report);
-    }
-    let reports = mirror::encode(&reports).into_bytes();
-    let response = DescribeMirrorsResponse { reports, ..Default::default() };
-    HandlerOutcome::Respond(request.response_target().respond(&response))
+        let reports = mirror::encode(&reports).into_bytes();
+        DescribeMirrorsResponse { reports, ..Default::default() }
+    })
 }

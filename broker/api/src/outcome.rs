@@ -20,6 +20,7 @@ use ringlog_wire::mirror::AlterMirrorRequest;
 use crate::describe_share_group_offsets::ShareOffsetsCall;
 use crate::forward::AutoTopicCreation;
 use crate::metadata_cache::MetadataCache;
+use crate::off_shard::ResponseJob;
 use crate::partitions::{
     OffsetLookup, OffsetLookupResult, PartitionOperation, PartitionOperationList,
     PartitionRequests, PartitionResponses, Results,
@@ -44,6 +45,8 @@ pub enum HandlerOutcome {
     RespondAndCreate(EncodedResponse<Slice>, Box<AutoTopicCreation>),
     /// Send this reply, and then have these partitions moved to this shard.
     RespondAndMove(EncodedResponse<Slice>, Vec<TopicPartition>, ringlog_ids::ShardId),
+    /// Have a helper thread build the reply.
+    RespondOffShard(ResponseJob),
     /// Close the connection, and log this reason.
     Close(String),
     /// The same for a request that exceeds a limit of Ringlog's. `/health` shows the reason too.
@@ -203,12 +206,14 @@ impl From<BadRequest> for HandlerOutcome {
 }
 
 impl HandlerOutcome {
-    /// The size of a reply that is complete already and may be made again later, or else 0.
+    /// The size of a reply that needs nothing but the metadata and may be made again later, or
+    /// else 0.
     pub fn own_response_bytes(&self) -> usize {
         match self {
             HandlerOutcome::Respond(response) | HandlerOutcome::RespondAndCreate(response, _) => {
                 response.bytes.len()
             }
+            HandlerOutcome::RespondOffShard(job) => job.response_bytes,
             _ => 0,
         }
     }

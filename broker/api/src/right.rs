@@ -105,6 +105,7 @@ pub fn completed(outcome: HandlerOutcome, complete: Complete) -> HandlerOutcome 
         HandlerOutcome::CallCoordinators(_)
         | HandlerOutcome::RespondAndCreate(..)
         | HandlerOutcome::RespondAndMove(..)
+        | HandlerOutcome::RespondOffShard(_)
         | HandlerOutcome::CallPartitions(_)
         | HandlerOutcome::FindOffsets(..)
         | HandlerOutcome::ReadShareOffsets(_)

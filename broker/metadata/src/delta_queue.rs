@@ -19,6 +19,9 @@ pub struct DeltaQueue {
     shards: usize,
     /// The number of shards that have not applied the delta in flight yet. 0 if none is in flight.
     shards_behind: usize,
+    /// The delta in flight. Its last owner frees all that the change has replaced, which can take
+    /// tens of milliseconds. So that owner must not be a shard.
+    in_flight: Option<Arc<MetadataDelta>>,
     /// All deltas that were published but not sent yet, merged into one.
     backlog: Option<MetadataDelta>,
     sent_offset: i64,
@@ -31,6 +34,7 @@ impl DeltaQueue {
         DeltaQueue {
             shards,
             shards_behind: 0,
+            in_flight: None,
             backlog: None,
             sent_offset: offset,
             applied_offset: offset,
@@ -65,11 +69,13 @@ impl DeltaQueue {
         if self.shards_behind > 0 {
             return None;
         }
+        self.in_flight = None;
         self.applied_offset = self.sent_offset;
         let deletion = self.backlog.as_mut()?.split_off_replaced_topics();
         let delta = deletion.or_else(|| self.backlog.take())?;
         self.shards_behind = self.shards;
         self.sent_offset = delta.new.applied.offset;
-        Some(Arc::new(delta))
+        self.in_flight = Some(Arc::new(delta));
+        self.in_flight.clone()
     }
 }

@@ -1,11 +1,14 @@
 //! Creating, listing and deleting ACLs, and what an operator sees of refusals.
 
+use std::collections::BTreeSet;
+
 use ringlog_metadata::access::AclOperation::Read;
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::access::acls::{ALLOW, ANY, MATCH};
 use ringlog_wire::ErrorCode::{self, InvalidRequest, PolicyViolation};
 use ringlog_wire::api::create_acls::{self, AclCreation, CreateAclsRequest, CreateAclsResponse};
 use ringlog_wire::api::delete_acls::{self, DeleteAclsRequest, DeleteAclsResponse};
+use ringlog_wire::api::describe_acls::{self, DescribeAclsRequest, DescribeAclsResponse};
 use ringlog_wire::api::heartbeat::{self, HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::message::Message;
 
@@ -76,6 +79,37 @@ fn one_request_changes_at_most_10000_acls_and_otherwise_none() {
     create(&mut admin, vec![reader_of("one more")]);
     assert_eq!(delete_all(&mut admin).errors(), [InvalidRequest]);
     assert!(may_read());
+}
+
+/// A helper thread builds such a list.
+#[test]
+fn a_list_of_thousands_of_acls_is_complete_and_keeps_its_place_among_the_responses() {
+    let process = Launch { flags: holes::OPEN, ..Launch::default() }.start();
+    let mut admin = process.client();
+    let names = BTreeSet::from_iter((0..5000).map(|number| format!("t{number}")));
+    create(&mut admin, names.iter().map(|name| reader_of(name)).collect());
+    let all = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        pattern_type_filter: ANY,
+        operation: ANY,
+        permission_type: ANY,
+        resource_name_filter: None,
+        principal_filter: None,
+        host_filter: None,
+    };
+    let one = DescribeAclsRequest { resource_name_filter: Some("t7".into()), ..all.clone() };
+    for _leaves_at_once in 0..20 {
+        process.client().send(&describe_acls::API, 3, &all);
+    }
+
+    let ids = [&all, &one, &all].map(|request| admin.send(&describe_acls::API, 3, request));
+    let lists = ids.map(|id| {
+        let response: DescribeAclsResponse = admin.receive(&describe_acls::API, 3, id);
+        BTreeSet::from_iter(response.resources.iter().map(|it| it.resource_name.to_string()))
+    });
+    assert_eq!(lists, [names.clone(), BTreeSet::from(["t7".into()]), names]);
+    let held = || process.metrics().sum("ringlog_memory_used_bytes", &[("use", "calls")]);
+    eventually("the lists' memory to be free", || (held() == 0.0).then_some(()));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use ringlog_metrics::audit::{Auditor, Change, GroupLines, Outcome};
 use ringlog_wire::message::Message;
 use ringlog_wire::{DecodeError, ErrorCode};
 
-/// A request with its response, and the metadata from before it.
+/// A request with its response, and the metadata from before it, without the ACLs.
 pub struct Exchange<'a> {
     pub auditor: &'a Auditor,
     pub version: i16,

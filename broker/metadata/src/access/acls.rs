@@ -335,6 +335,15 @@ impl Acls {
         indexed.chain(each(&self.unindexed)).collect()
     }
 
+    /// The number of [`Acls::candidates`]. Without a resource's name, it does not visit them.
+    pub fn candidate_count(&self, filter: &DeleteAclsFilter) -> usize {
+        match (&filter.resource_name_filter, &filter.principal_filter) {
+            (Some(_), _) => self.candidates(filter).len(),
+            (None, Some(principal)) => self.by_principal.get(&**principal).map_or(0, AclsById::len),
+            (None, None) => self.count(),
+        }
+    }
+
     /// What the ACLs that cover `resource` say about a client.
     pub(super) fn find(&self, resource: Resource<'_>, who: &Principal, host: IpAddr) -> AclMatches {
         let mut found = self.find_for_prefix(resource, who, host);

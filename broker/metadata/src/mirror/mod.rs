@@ -264,6 +264,12 @@ impl MetadataImage {
         self.indexes.mirror_topic_counts.get(&(name.to_string(), phase)).copied().unwrap_or(0)
     }
 
+    /// How many topics the mirror `name` has.
+    pub fn mirror_size(&self, name: &str) -> usize {
+        let counts = self.indexes.mirror_topic_counts.iter();
+        counts.filter(|((mirror, _), _)| mirror == name).map(|(_, count)| count).sum()
+    }
+
     /// The topics of the mirror `name`, by their names. This decodes the states of all mirrors'
     /// topics, so it is too slow for work that is repeated for each topic.
     pub fn topics_of_mirror(&self, name: &str) -> BTreeMap<String, MirrorTopic> {

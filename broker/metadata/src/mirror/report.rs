@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Difference, Divergence, FLUSH_SETTINGS, FOLLOWED_SETTINGS, Mirror, MirrorTopic};
-use crate::image::RESOURCE_TOPIC;
+use crate::image::{MetadataImage, RESOURCE_TOPIC};
 use crate::topic_config::ConfigSources;
 
 /// What the leader of a mirror's partition knows. It is up to a second old.
@@ -104,6 +104,25 @@ pub struct TopicEntry {
     pub state: MirrorTopic,
 }
 
+impl TopicEntry {
+    /// The topics of the mirror `name`, by their names.
+    pub fn all_of(image: &MetadataImage, name: &str) -> BTreeMap<String, TopicEntry> {
+        let entries = image.topics_of_mirror(name).into_iter().filter_map(|(topic_name, state)| {
+            let topic = image.topic_named(&topic_name)?;
+            let own = image.configs_of(RESOURCE_TOPIC, &topic_name)?;
+            let copied = own.iter().filter(|(setting, _)| is_copied(setting));
+            let settings = copied.map(|(name, value)| (name.clone(), value.clone())).collect();
+            let epochs = topic.partitions.values().map(|it| it.leader_epoch).collect();
+            Some((topic_name, TopicEntry { id: topic.id.to_string(), epochs, settings, state }))
+        });
+        entries.collect()
+    }
+}
+
+fn is_copied(setting: &str) -> bool {
+    FOLLOWED_SETTINGS.contains(&setting) || FLUSH_SETTINGS.contains(&setting)
+}
+
 /// What one broker knows about one mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerReport {
@@ -121,24 +140,9 @@ pub struct BrokerReport {
 }
 
 impl BrokerReport {
-    /// What the metadata says about the mirror `name`.
-    pub fn of_metadata(sources: ConfigSources<'_>, name: &str, mirror: Mirror) -> BrokerReport {
-        let image = sources.image;
-        let is_copied = |setting: &str| {
-            FOLLOWED_SETTINGS.contains(&setting) || FLUSH_SETTINGS.contains(&setting)
-        };
-        let mut topics = BTreeMap::new();
-        for (topic_name, state) in image.topics_of_mirror(name) {
-            let Some(topic) = image.topic_named(&topic_name) else { continue };
-            let own = image.configs_of(RESOURCE_TOPIC, &topic_name);
-            let mut settings = own.map(|own| (**own).clone()).unwrap_or_default();
-            settings.retain(|setting, _| is_copied(setting));
-            let epochs = topic.partitions.values().map(|it| it.leader_epoch).collect();
-            let entry = TopicEntry { id: topic.id.to_string(), epochs, settings, state };
-            topics.insert(topic_name, entry);
-        }
+    /// The value of [`BrokerReport::defaults`].
+    pub fn defaults_of(sources: ConfigSources<'_>) -> BTreeMap<String, String> {
         let defaults = sources.effective_all(None).into_iter().filter(|it| is_copied(it.name));
-        let defaults = defaults.map(|setting| (setting.name.into(), setting.value)).collect();
-        BrokerReport { mirror, topics, partitions: Vec::new(), agent: None, defaults }
+        defaults.map(|setting| (setting.name.into(), setting.value)).collect()
     }
 }

@@ -142,6 +142,20 @@ fn every_shard_deletes_a_topic_before_any_creates_its_successor() {
 }
 
 #[test]
+fn the_queue_frees_the_old_image_and_not_a_shard() {
+    let mut fold = two_topics();
+    let mut deltas = DeltaQueue::new(2, fold.staged().applied.offset);
+    let sent = deltas.publish(commit(&mut fold, &[remove(A)])).expect("nothing is in flight");
+    let old = Arc::downgrade(&sent.old);
+    drop(sent);
+    for _shard in 0..2 {
+        assert!(old.upgrade().is_some());
+        assert_eq!(deltas.shard_applied(), None);
+    }
+    assert!(old.upgrade().is_none());
+}
+
+#[test]
 fn the_backlog_of_a_stalled_shard_does_not_grow_with_the_number_of_changes() {
     let mut fold = two_topics();
     let mut deltas = DeltaQueue::new(1, fold.staged().applied.offset);

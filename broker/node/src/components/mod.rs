@@ -58,6 +58,7 @@ use crate::peers::PeerBrokers;
 use crate::replication::{ReplicationState, upkeep};
 use crate::requests::fetch::PendingFetches;
 use crate::requests::long_requests::LongRequests;
+use crate::requests::off_shard::ResponseJobs;
 use crate::requests::offsets::OffsetLookups;
 use crate::requests::partition_calls::PartitionCalls;
 use crate::requests::produce::{PendingProduces, PooledProduceData, fail_unacked};
@@ -101,6 +102,7 @@ pub struct Components {
     pub coordinators: Coordinators,
     pub coordinator_calls: CoordinatorCalls,
     pub long_requests: LongRequests,
+    pub response_jobs: ResponseJobs,
     /// The requests that wait for the controller.
     pub forwarded: Slab<ForwardKey, ForwardOrigin>,
     /// The topics of all [`ForwardOrigin::AutoCreation`]s.
@@ -179,6 +181,7 @@ impl Components {
                 let moves = partitions.into_iter().map(|partition| (partition, shard)).collect();
                 cx.post(ShardId::FIRST, BusMessage::ShardMove(HandoverMessage::Wanted(moves)));
             }
+            HandlerOutcome::RespondOffShard(job) => self.response_jobs.begin(cx, to, job),
             HandlerOutcome::Close(why) => cx.close(to.conn, why),
             HandlerOutcome::TooLarge(why) => {
                 cx.report_too_large(&why);
@@ -523,6 +526,7 @@ impl Components {
             JobCompletion::MirrorSecurity { name, mirror, security } => {
                 self.mirroring.security_read(cx.reactor.now(), &name, &mirror, security)
             }
+            JobCompletion::ResponseBuilt(key, it) => self.response_jobs.built(cx, key, it),
             JobCompletion::HeapTrimmed => {}
             JobCompletion::BalancePlanned(decision, planner) => self.planned(decision, planner),
             JobCompletion::PlacementSaved(result) => self.balancer.placement_saved(result),

@@ -54,6 +54,7 @@ impl Components {
             // They know no log.
             coordinator_calls: _,
             long_requests: _,
+            response_jobs: _,
             forwarded: _,
             auto_creations: _,
             publisher: _,

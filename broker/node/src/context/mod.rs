@@ -30,7 +30,7 @@ use ringlog_partition::tier::bucket::{BucketRequest, BucketResult};
 use ringlog_partition::tier::read_cache::{CacheLimits, RemoteReadCache};
 use ringlog_partition::topics::{PartitionLocation, Topics};
 use ringlog_shard::buf::Slice;
-use ringlog_shard::panics::contain;
+use ringlog_shard::panics::{CaughtPanic, contain};
 use ringlog_shard::{ConnId, JobQueue};
 use ringlog_store::{StoreHost, StoreIo, StoreSettings, piece_sizes};
 use ringlog_wire::{ErrorCode, Uuid};
@@ -203,15 +203,14 @@ impl<'a> Context<'a> {
         to: ResponseTarget,
         handler: impl FnOnce(&MetadataCache) -> T,
     ) -> Option<T> {
-        match contain(|| handler(self.metadata)) {
-            Ok(result) => Some(result),
-            Err(panic) => {
-                let now = self.reactor.now();
-                self.shared.status.lock().internal_errors.add_request(now, to.api.name, &panic);
-                self.close(to.conn, format!("its {} request has met a defect", to.api.name));
-                None
-            }
-        }
+        contain(|| handler(self.metadata)).map_err(|panic| self.handler_panicked(to, &panic)).ok()
+    }
+
+    /// Reports the panic of a request's handler, and closes the request's connection.
+    pub fn handler_panicked(&mut self, to: ResponseTarget, panic: &CaughtPanic) {
+        let now = self.reactor.now();
+        self.shared.status.lock().internal_errors.add_request(now, to.api.name, panic);
+        self.close(to.conn, format!("its {} request has met a defect", to.api.name));
     }
 
     /// Closes the connection of a client that broke the protocol or a limit, and logs why.

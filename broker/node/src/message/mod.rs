@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use ringlog_api::fetch::{FetchRequester, FetchedPartition, PartitionFetch};
+use ringlog_api::off_shard::BuiltResponse;
 use ringlog_api::outcome::EnvelopedRequest;
 use ringlog_api::partitions::{
     OffsetLookup, OffsetLookupResult, PartitionRequest, PartitionResponse,
@@ -36,8 +37,8 @@ use ringlog_partition::replica::Acks;
 use ringlog_partition::replica::pusher::{LinkId, SharedLink};
 use ringlog_partition::slab::{
     CoordinatorCallKey, FetchKey, ForwardKey, HandoverKey, LogKey, OffsetCommitKey,
-    OffsetLookupKey, PartitionCallKey, ProduceKey, SessionKey, ShareOffsetsKey, SharePartitionKey,
-    StateCallKey, VerificationKey,
+    OffsetLookupKey, PartitionCallKey, ProduceKey, ResponseJobKey, SessionKey, ShareOffsetsKey,
+    SharePartitionKey, StateCallKey, VerificationKey,
 };
 use ringlog_partition::tier::backup::{BackupDraft, SealedBackup};
 use ringlog_partition::tier::read_cache::{DownloadFault, DownloadedContent, RemoteDownload};
@@ -45,6 +46,7 @@ use ringlog_partition::tier::{bucket, replica};
 use ringlog_partition::validate::ProduceError;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
+use ringlog_shard::panics::CaughtPanic;
 use ringlog_storage::cleaner::{CleanError, Cleaner, CleanerTraffic, SegmentSwap};
 use ringlog_storage::{
     AbortedTxnSearch, CopyError, DiskError, GapRefill, Log, LogCopy, OpenError, RecoveryReport,
@@ -385,6 +387,8 @@ pub enum JobCompletion {
     Background(CompletedJob, Box<JobCompletion>),
     /// The check of the request under this key has ended, and it may be forwarded if that passed.
     Checked(ForwardKey, EnvelopedRequest, Result<(), InvalidValue>),
+    /// A helper thread has built a large response.
+    ResponseBuilt(ResponseJobKey, Result<BuiltResponse, CaughtPanic>),
     /// A produced batch has been checked.
     BatchChecked(CheckedBatch),
     /// The batch of dead letters for a share partition, with the offsets of their records.

@@ -4,6 +4,7 @@
 
 pub mod fetch;
 pub mod long_requests;
+pub mod off_shard;
 pub mod offsets;
 mod opening;
 pub mod partition_calls;

@@ -1,0 +1,65 @@
+//! Responses that list thousands of entries of the metadata. To build one takes so long that a
+//! shard's records would wait, so a helper thread does it, from the image that the request has met.
+
+use ringlog_shard::buf::Slice;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::message::Message;
+
+use crate::{EncodedResponse, HandlerOutcome, Request};
+
+/// A shard builds a response of up to this many bytes itself, which takes about a millisecond.
+const ON_SHARD_BYTES_MAX: usize = 64 << 10;
+/// While a response is built, it takes about so many times the memory of its encoded form.
+const BUILDING_FACTOR: usize = 4;
+
+/// An [`EncodedResponse`] without records, which can therefore pass between threads.
+#[derive(Debug)]
+pub struct BuiltResponse {
+    bytes: Vec<u8>,
+    errors: Vec<ErrorCode>,
+}
+
+impl From<BuiltResponse> for EncodedResponse<Slice> {
+    fn from(BuiltResponse { bytes, errors }: BuiltResponse) -> EncodedResponse<Slice> {
+        EncodedResponse { errors, ..EncodedResponse::from(bytes) }
+    }
+}
+
+/// Builds a response on any thread.
+pub struct ResponseJob {
+    /// The response's estimated size.
+    pub(crate) response_bytes: usize,
+    build: Box<dyn FnOnce() -> BuiltResponse + Send>,
+}
+
+impl ResponseJob {
+    /// The approximate bytes of memory that [`ResponseJob::run`] needs.
+    pub fn peak_bytes(&self) -> usize {
+        BUILDING_FACTOR * self.response_bytes
+    }
+
+    /// Builds the response.
+    pub fn run(self) -> BuiltResponse {
+        (self.build)()
+    }
+}
+
+impl Request<'_> {
+    /// Replies with the response that `build` returns, which has about `response_bytes`. The API
+    /// must have [`has_large_response`](crate::table::ApiSpec::has_large_response).
+    pub(crate) fn respond_off_shard<R: Message>(
+        &self,
+        response_bytes: usize,
+        build: impl FnOnce() -> R + Send + 'static,
+    ) -> HandlerOutcome {
+        let to = self.response_target();
+        if response_bytes <= ON_SHARD_BYTES_MAX {
+            return HandlerOutcome::Respond(to.respond(&build()));
+        }
+        let build = Box::new(move || {
+            let EncodedResponse { bytes, errors, .. } = to.respond(&build());
+            BuiltResponse { bytes, errors }
+        });
+        HandlerOutcome::RespondOffShard(ResponseJob { response_bytes, build })
+    }
+}
