@@ -174,6 +174,17 @@ mod tests {
     }
 
     #[test]
+    fn a_pattern_matches_the_characters_of_an_id_and_not_its_bytes() {
+        for (pattern, is_match) in [("tx-.", true), (r"tx-\xE4", true), ("tx-..", false)] {
+            let transactional_id_pattern = Some(pattern.into());
+            let request =
+                ListTransactionsRequest { transactional_id_pattern, ..Default::default() };
+            let filter = filters(request, None, Arc::default()).unwrap().0.id.unwrap();
+            assert_eq!((filter.0)("tx-ä"), is_match, "{pattern}");
+        }
+    }
+
+    #[test]
     fn a_partition_that_has_failed_or_moved_does_not_hide_the_others() {
         let transaction_states = vec![Default::default()];
         let list = ListTransactionsResponse { transaction_states, ..Default::default() };

@@ -55,8 +55,6 @@ keys! {
     OffsetCommitKey;
     /// A request that waits for the controller.
     ForwardKey;
-    /// A response that a helper thread is building.
-    ResponseJobKey;
     /// A disk operation in flight.
     DiskWorkKey;
     /// A share partition.

@@ -96,17 +96,29 @@ impl CompiledRegex {
 /// # Errors
 /// The pattern is too long, invalid or unsupported, or its compiled form is too large.
 pub fn compile(pattern: &str) -> Result<CompiledRegex, RegexError> {
+    build(pattern, Alphabet::Unicode)
+}
+
+/// Like [`compile`], but faster, and only for the names of topics.
+pub(super) fn compile_for_topics(pattern: &str) -> Result<CompiledRegex, RegexError> {
     thread_local! {
         /// A subscription is checked, and then resolved in the next step.
         static LAST: RefCell<Option<(String, CompiledRegex)>> = const { RefCell::new(None) };
     }
     LAST.with_borrow_mut(|last| match last {
         Some((known, regex)) if known == pattern => Ok(regex.clone()),
-        _ => Ok(last.insert((pattern.into(), build(pattern)?)).1.clone()),
+        _ => Ok(last.insert((pattern.into(), build(pattern, Alphabet::Ascii)?)).1.clone()),
     })
 }
 
-fn build(pattern: &str) -> Result<CompiledRegex, RegexError> {
+/// The characters of the names that an expression is matched against.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Alphabet {
+    Ascii,
+    Unicode,
+}
+
+fn build(pattern: &str, alphabet: Alphabet) -> Result<CompiledRegex, RegexError> {
     if pattern.len() > REGEX_BYTES_MAX {
         return Err(RegexError::TooLong);
     }
@@ -114,11 +126,14 @@ fn build(pattern: &str) -> Result<CompiledRegex, RegexError> {
     let ignores_case = ignores_case(&text)?;
     let whole = format!(r"\A(?:{text})\z");
     let syntax = syntax::Config::new().octal(true).utf8(false);
-    // Topic names are ASCII, for which both modes mean the same. A Unicode class, even `.`, takes
-    // far longer to compile, so that mode is only for the expressions that need its syntax.
-    let tree = match syntax::parse_with(&whole, &syntax.unicode(false)) {
-        Err(_) if !ignores_case => syntax::parse_with(&whole, &syntax.unicode(true)),
-        parsed => parsed,
+    let parse =
+        |is_unicode| syntax::parse_with(&whole, &syntax.unicode(is_unicode)).map_err(Box::new);
+    let tree = match alphabet {
+        _ if ignores_case => parse(false),
+        // Both modes match the same ASCII names. A Unicode class, even `.`, takes far longer to
+        // compile, so that mode is only for the expressions that need its syntax.
+        Alphabet::Ascii => parse(false).or_else(|_| parse(true)),
+        Alphabet::Unicode => parse(true),
     };
     let tree = tree.map_err(|error| {
         // The last line describes the error. The earlier lines only show its position.
@@ -373,7 +388,7 @@ fn group(text: &str, out: &mut String) -> Result<usize, RegexError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{RegexError, compile};
+    use super::{RegexError, compile, compile_for_topics};
 
     #[test]
     fn rule_75_expressions_are_re2s() {
@@ -413,6 +428,10 @@ mod tests {
         ];
         for (pattern, matching, others) in cases {
             let regex = compile(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
+            let for_topics = compile_for_topics(pattern).expect(pattern);
+            for text in matching.iter().chain(*others).filter(|text| text.is_ascii()) {
+                assert_eq!(for_topics.is_match(text), regex.is_match(text), "{pattern}: {text}");
+            }
             for text in *matching {
                 assert!(regex.is_match(text), "{pattern} matches {text}");
             }

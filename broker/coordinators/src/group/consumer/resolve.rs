@@ -182,7 +182,7 @@ impl ConsumerGroup {
 }
 
 fn validate(pattern: &str) -> Result<(), GroupError> {
-    match regex::compile(pattern) {
+    match regex::compile_for_topics(pattern) {
         Ok(_) => Ok(()),
         Err(description) => {
             let mut shown = pattern.to_string();

@@ -48,7 +48,7 @@ impl CurrentRegex {
     pub fn new(pattern: String, steps: &mut usize) -> CurrentRegex {
         *steps = steps.saturating_sub(pattern.len() * COMPILE_STEPS_PER_BYTE);
         // Ringlog validates a pattern on subscription, but one from Kafka's log may not compile.
-        let regex = regex::compile(&pattern).ok();
+        let regex = regex::compile_for_topics(&pattern).ok();
         CurrentRegex { pattern, regex, topics: BTreeSet::new(), position: 0 }
     }
 
