@@ -237,7 +237,7 @@ fn create(admin: &mut Admin, name: &str, options: &OptionArgs, timeout: Duration
     let mut status = cluster::status(admin, name)?;
     let mut poller = StatusPoller::new(name);
     while status.agent.is_none() && now() < deadline {
-        status = poller.next(admin)?;
+        status = poller.try_next(admin)?;
     }
     // The first broker that was asked may have answered before the agent had created the topics.
     let status = cluster::status(admin, name)?;

@@ -15,7 +15,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// For how long a command that waits goes on while the cluster does not answer.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
-/// Asks for a mirror's status again and again, and outlasts the restart of a broker.
+/// Asks for a mirror's status again and again.
 pub(super) struct StatusPoller<'a> {
     name: &'a str,
     answered_at: Instant,
@@ -27,18 +27,23 @@ impl<'a> StatusPoller<'a> {
         StatusPoller { name, answered_at: now(), pause: POLL_INTERVAL }
     }
 
+    /// The status after a pause.
+    pub fn try_next(&mut self, admin: &mut Admin) -> Result<MirrorStatus> {
+        sleep(self.pause);
+        let asked_at = now();
+        let status = cluster::status(admin, self.name)?;
+        self.answered_at = now();
+        let pause = PAUSE_FACTOR * (self.answered_at - asked_at);
+        self.pause = pause.clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
+        Ok(status)
+    }
+
+    /// Like [`StatusPoller::try_next`], but it outlasts the restart of a broker.
     pub fn next(&mut self, admin: &mut Admin) -> Result<MirrorStatus> {
         loop {
-            sleep(self.pause);
-            let asked_at = now();
-            match cluster::status(admin, self.name) {
+            match self.try_next(admin) {
                 Err(error) if error.is_transient() && now() - self.answered_at < OUTAGE_MAX => {}
-                result => {
-                    self.answered_at = now();
-                    let pause = PAUSE_FACTOR * (self.answered_at - asked_at);
-                    self.pause = pause.clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
-                    return result;
-                }
+                result => return result,
             }
         }
     }

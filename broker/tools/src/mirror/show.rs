@@ -1,19 +1,17 @@
 //! Prints the status of mirrors.
 
 use std::io::IsTerminal;
-use std::time::Duration;
 
-use ringlog_client::{Admin, Result, counted, sleep};
+use ringlog_client::{Admin, Result, counted};
 use ringlog_mirror::cluster;
 use ringlog_mirror::status::{CopyState, MirrorStatus, Summary};
 
+use super::poller::StatusPoller;
 use crate::output::{self, json_line, or_dash, printable, say};
 use crate::table;
 
 /// The width of the progress bar, in characters.
 const BAR_WIDTH: usize = 30;
-/// How often the progress bar is drawn. The leaders report once a second.
-const BAR_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The columns that a mirror and a topic have in common.
 const COLUMNS: [&str; 5] = ["STATE", "PARTITIONS", "COPIED", "LAG", "SECONDS BEHIND"];
@@ -114,14 +112,15 @@ pub(super) fn status(admin: &mut Admin, name: &str, waits: bool, is_json: bool) 
 /// Draws a progress bar on standard error until the mirror has caught up, or cannot.
 fn await_first_copy(admin: &mut Admin, name: &str) -> Result<MirrorStatus> {
     let mut bar = ProgressBar::default();
+    let mut poller = StatusPoller::new(name);
+    let mut status = cluster::status(admin, name)?;
     loop {
-        let status = cluster::status(admin, name)?;
         let summary = status.summary();
         bar.draw(&summary);
         if !matches!(summary.state, CopyState::Connecting | CopyState::CatchingUp) {
             return Ok(status);
         }
-        sleep(BAR_INTERVAL);
+        status = poller.try_next(admin)?;
     }
 }
 
