@@ -18,7 +18,7 @@ use crate::controller::{ControllerCall, Handled, status};
 use crate::outcome::{Check, OwnRequest};
 use crate::{HandlerOutcome, MetadataCache, Request, forward};
 
-/// The usual bytes of a topic or a partition in a [`BrokerReport`].
+/// The usual bytes of a topic, a partition or a difference in a [`BrokerReport`].
 const ENTRY_BYTES: usize = 512;
 
 /// Forwards an AlterMirror request.
@@ -86,11 +86,14 @@ pub fn describe(
     let own = metadata.status.lock().mirrors.clone();
     let mut mirrors = metadata.image.mirrors();
     mirrors.retain(|name, _| body.name.as_ref().is_none_or(|wanted| wanted == name));
-    let topics: usize = mirrors.keys().map(|name| metadata.image.mirror_size(name)).sum();
-    let partitions = own.all_partitions().filter(|it| mirrors.contains_key(&it.mirror)).count();
+    // To find one mirror's topics takes as long as to list those of all mirrors.
+    let entries = metadata.image.mirror_topic_total() + own.all_partitions().count();
+    let agents = mirrors.keys().filter_map(|name| own.agents.get(name));
+    let differences = agents.flat_map(|agent| agent.differences.iter().flatten());
+    let response_bytes = ENTRY_BYTES * (entries + differences.count());
     let image = Arc::clone(&metadata.image);
     let defaults = BrokerReport::defaults_of(metadata.config_sources());
-    request.respond_off_shard(ENTRY_BYTES * (topics + partitions), move || {
+    request.respond_off_shard(response_bytes, move || {
         let mut reports = BTreeMap::new();
         for (name, mirror) in mirrors {
             let report = BrokerReport {

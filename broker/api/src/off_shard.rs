@@ -5,10 +5,10 @@ use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::message::Message;
 
-use crate::{EncodedResponse, HandlerOutcome, Request};
+use crate::request::{EncodedResponse, ResponseTarget};
 
 /// A shard builds a response of up to this many bytes itself, which takes about a millisecond.
-const ON_SHARD_BYTES_MAX: usize = 64 << 10;
+pub(crate) const ON_SHARD_BYTES_MAX: usize = 64 << 10;
 /// While a response is built, it takes about so many times the memory of its encoded form.
 const BUILDING_FACTOR: usize = 4;
 
@@ -33,6 +33,18 @@ pub struct ResponseJob {
 }
 
 impl ResponseJob {
+    pub(crate) fn new<R: Message>(
+        to: ResponseTarget,
+        response_bytes: usize,
+        build: impl FnOnce() -> R + Send + 'static,
+    ) -> ResponseJob {
+        let build = Box::new(move || {
+            let EncodedResponse { bytes, errors, .. } = to.respond(&build());
+            BuiltResponse { bytes, errors }
+        });
+        ResponseJob { response_bytes, build }
+    }
+
     /// The approximate bytes of memory that [`ResponseJob::run`] needs.
     pub fn peak_bytes(&self) -> usize {
         BUILDING_FACTOR * self.response_bytes
@@ -41,25 +53,5 @@ impl ResponseJob {
     /// Builds the response.
     pub fn run(self) -> BuiltResponse {
         (self.build)()
-    }
-}
-
-impl Request<'_> {
-    /// Replies with the response that `build` returns, which has about `response_bytes`. The API
-    /// must have [`has_large_response`](crate::table::ApiSpec::has_large_response).
-    pub(crate) fn respond_off_shard<R: Message>(
-        &self,
-        response_bytes: usize,
-        build: impl FnOnce() -> R + Send + 'static,
-    ) -> HandlerOutcome {
-        let to = self.response_target();
-        if response_bytes <= ON_SHARD_BYTES_MAX {
-            return HandlerOutcome::Respond(to.respond(&build()));
-        }
-        let build = Box::new(move || {
-            let EncodedResponse { bytes, errors, .. } = to.respond(&build());
-            BuiltResponse { bytes, errors }
-        });
-        HandlerOutcome::RespondOffShard(ResponseJob { response_bytes, build })
     }
 }

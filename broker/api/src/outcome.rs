@@ -20,7 +20,7 @@ use ringlog_wire::mirror::AlterMirrorRequest;
 use crate::describe_share_group_offsets::ShareOffsetsCall;
 use crate::forward::AutoTopicCreation;
 use crate::metadata_cache::MetadataCache;
-use crate::off_shard::ResponseJob;
+use crate::off_shard::{ON_SHARD_BYTES_MAX, ResponseJob};
 use crate::partitions::{
     OffsetLookup, OffsetLookupResult, PartitionOperation, PartitionOperationList,
     PartitionRequests, PartitionResponses, Results,
@@ -258,6 +258,20 @@ impl Request<'_> {
             return HandlerOutcome::too_many_elements(self.api);
         }
         HandlerOutcome::Respond(self.response_target().respond(&respond(body)))
+    }
+
+    /// Replies with the response that `build` returns, which has about `response_bytes`. A large
+    /// one is built [off the shard](crate::off_shard). The API must have a `large_response`.
+    pub(crate) fn respond_off_shard<R: Message>(
+        &self,
+        response_bytes: usize,
+        build: impl FnOnce() -> R + Send + 'static,
+    ) -> HandlerOutcome {
+        let to = self.response_target();
+        match response_bytes {
+            ..=ON_SHARD_BYTES_MAX => HandlerOutcome::Respond(to.respond(&build())),
+            _ => HandlerOutcome::RespondOffShard(ResponseJob::new(to, response_bytes, build)),
+        }
     }
 
     /// Wraps `respond`, which builds a response from results, so that the response is framed as the

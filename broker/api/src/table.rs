@@ -357,7 +357,8 @@ pub static TABLE: &[ApiSpec] = &[
         Viewed("Write on the transactional id, and Read on the group and on the topic"),
         Viewing(decoded!(txn_offset_commit::handle))),
     row(&wire::describe_acls::API, cluster(&[Describe], denied::describe_acls),
-        Plain(decoded!(acls::describe))).and_controllers(acls::describe_on_controller).large_response(),
+        Plain(decoded!(acls::describe)))
+        .and_controllers(acls::describe_on_controller).large_response(),
     row(&wire::create_acls::API, cluster(&[Alter], denied::forwarded), Plain(acls::change))
         .and_controllers(acls::create).forwarded_after_checks(),
     row(&wire::delete_acls::API, cluster(&[Alter], denied::forwarded), Plain(acls::change))

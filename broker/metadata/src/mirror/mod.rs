@@ -264,10 +264,9 @@ impl MetadataImage {
         self.indexes.mirror_topic_counts.get(&(name.to_string(), phase)).copied().unwrap_or(0)
     }
 
-    /// How many topics the mirror `name` has.
-    pub fn mirror_size(&self, name: &str) -> usize {
-        let counts = self.indexes.mirror_topic_counts.iter();
-        counts.filter(|((mirror, _), _)| mirror == name).map(|(_, count)| count).sum()
+    /// How many topics all mirrors have together.
+    pub fn mirror_topic_total(&self) -> usize {
+        self.indexes.mirror_topic_counts.values().sum()
     }
 
     /// The topics of the mirror `name`, by their names. This decodes the states of all mirrors'

@@ -526,7 +526,7 @@ impl Components {
             JobCompletion::MirrorSecurity { name, mirror, security } => {
                 self.mirroring.security_read(cx.reactor.now(), &name, &mirror, security)
             }
-            JobCompletion::ResponseBuilt(key, it) => self.response_jobs.built(cx, key, it),
+            JobCompletion::ResponseBuilt(response) => self.response_jobs.built(cx, response),
             JobCompletion::HeapTrimmed => {}
             JobCompletion::BalancePlanned(decision, planner) => self.planned(decision, planner),
             JobCompletion::PlacementSaved(result) => self.balancer.placement_saved(result),

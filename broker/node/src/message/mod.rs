@@ -37,8 +37,8 @@ use ringlog_partition::replica::Acks;
 use ringlog_partition::replica::pusher::{LinkId, SharedLink};
 use ringlog_partition::slab::{
     CoordinatorCallKey, FetchKey, ForwardKey, HandoverKey, LogKey, OffsetCommitKey,
-    OffsetLookupKey, PartitionCallKey, ProduceKey, ResponseJobKey, SessionKey, ShareOffsetsKey,
-    SharePartitionKey, StateCallKey, VerificationKey,
+    OffsetLookupKey, PartitionCallKey, ProduceKey, SessionKey, ShareOffsetsKey, SharePartitionKey,
+    StateCallKey, VerificationKey,
 };
 use ringlog_partition::tier::backup::{BackupDraft, SealedBackup};
 use ringlog_partition::tier::read_cache::{DownloadFault, DownloadedContent, RemoteDownload};
@@ -388,7 +388,7 @@ pub enum JobCompletion {
     /// The check of the request under this key has ended, and it may be forwarded if that passed.
     Checked(ForwardKey, EnvelopedRequest, Result<(), InvalidValue>),
     /// A helper thread has built a large response.
-    ResponseBuilt(ResponseJobKey, Result<BuiltResponse, CaughtPanic>),
+    ResponseBuilt(Result<BuiltResponse, CaughtPanic>),
     /// A produced batch has been checked.
     BatchChecked(CheckedBatch),
     /// The batch of dead letters for a share partition, with the offsets of their records.

@@ -1,42 +1,56 @@
 //! Has a helper thread build the [responses that would take long](ringlog_api::off_shard).
 //!
-//! A response counts as the memory of a call until it is built, so further requests for large
-//! responses wait while the account is full.
+//! A shard has one such job at a time, because produced batches need the same threads. A response
+//! counts as the memory of a call until it is built, so further requests for large responses wait
+//! while the account is full.
+
+use std::collections::VecDeque;
 
 use ringlog_api::ResponseTarget;
 use ringlog_api::off_shard::{BuiltResponse, ResponseJob};
 use ringlog_budgets::account::{MemoryCategory, MemoryCharge};
-use ringlog_partition::slab::{ResponseJobKey, Slab};
+use ringlog_shard::ConnId;
 use ringlog_shard::panics::{CaughtPanic, contain};
 
 use crate::context::Context;
 use crate::message::JobCompletion;
 
-/// The responses that helper threads are building for a shard.
+/// The responses that a helper thread has to build for a shard.
 #[derive(Default)]
 pub struct ResponseJobs {
-    running: Slab<ResponseJobKey, (ResponseTarget, MemoryCharge)>,
+    running: Option<(ResponseTarget, MemoryCharge)>,
+    waiting: VecDeque<(ResponseTarget, MemoryCharge, ResponseJob)>,
 }
 
 impl ResponseJobs {
-    /// Gives `job` to a helper thread.
+    /// Queues the job that builds the response to the request `to`.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ResponseTarget, job: ResponseJob) {
         let charge = cx.account.charge(MemoryCategory::Calls, job.peak_bytes());
-        let key = self.running.insert((to, charge));
-        cx.spawn_unordered(move || JobCompletion::ResponseBuilt(key, contain(|| job.run())));
+        self.waiting.push_back((to, charge, job));
+        self.start_next(cx);
     }
 
-    /// Sends the response of the job `key`.
-    pub fn built(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: ResponseJobKey,
-        response: Result<BuiltResponse, CaughtPanic>,
-    ) {
-        let (to, _charge) = self.running.remove(key).expect("a job ends once");
+    /// Sends the response of the running job.
+    pub fn built(&mut self, cx: &mut Context<'_>, response: Result<BuiltResponse, CaughtPanic>) {
+        let (to, _charge) = self.running.take().expect("a job ends once");
         match response {
             Ok(response) => cx.respond(to, response.into()),
             Err(panic) => cx.handler_panicked(to, &panic),
+        }
+        self.start_next(cx);
+    }
+
+    /// Drops the waiting job of a connection that has ended.
+    pub fn disconnected(&mut self, conn: ConnId) {
+        self.waiting.retain(|(to, ..)| to.conn != conn);
+    }
+
+    fn start_next(&mut self, cx: &mut Context<'_>) {
+        if self.running.is_none()
+            && let Some((to, charge, job)) = self.waiting.pop_front()
+        {
+            self.running = Some((to, charge));
+            cx.spawn_unordered(move || JobCompletion::ResponseBuilt(contain(|| job.run())));
         }
     }
 }

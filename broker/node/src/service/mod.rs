@@ -213,6 +213,7 @@ impl Service for NodeShard {
             components.shares.requests.disconnected(cx, conn);
             components.offsets.disconnected(conn);
             components.long_requests.forget(conn);
+            components.response_jobs.disconnected(conn);
         });
     }
 
