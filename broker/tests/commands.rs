@@ -144,8 +144,8 @@ fn a_huge_message_and_a_compression_bomb_take_little_memory() {
     }
     let mut follower = cli.follow("consume --topic t --follow --max-bytes 4");
     assert_eq!([follower.line(), follower.line(), follower.line()], ["xxxx", "xxxx", "end"]);
-    let peak = Task::of(follower.child.0.id()).peak_bytes().unwrap();
-    assert!(peak < BYTES as u64 / 2, "{peak}");
+    let peak = Task::of(follower.child.0.id()).peak_data_bytes().unwrap();
+    assert!(peak < BYTES as u64 / 8, "{peak}");
 }
 
 #[test]

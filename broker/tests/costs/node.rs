@@ -40,7 +40,6 @@ pub struct Node {
     pub topic: Topic,
     shard: Task,
     batch: Vec<u8>,
-    start_bytes: u64,
 }
 
 impl Node {
@@ -59,9 +58,8 @@ impl Node {
         } else {
             Topic { name: "t".into(), id: Uuid([7; 16]) }
         };
-        let start_bytes = process.task().number("status", "RssFile:").unwrap() << 10;
         let batch = records::batch(&[b"value"]);
-        let node = Node { process, controller, topic, shard, batch, start_bytes };
+        let node = Node { process, controller, topic, shard, batch };
         if has_rights {
             node.add_state();
         }
@@ -138,8 +136,7 @@ impl Node {
 
     /// The most memory that the process has had beyond its program and `--memory`.
     pub fn peak_bytes(&self) -> u64 {
-        let peak = self.process.task().peak_bytes().unwrap();
-        peak.saturating_sub(self.start_bytes + POOL_BYTES)
+        self.process.task().peak_data_bytes().unwrap().saturating_sub(POOL_BYTES)
     }
 
     /// The CPU time that the shard's thread has used.

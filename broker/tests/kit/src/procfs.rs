@@ -66,6 +66,13 @@ impl Task {
         Ok(self.number("status", "VmHWM:")? << 10)
     }
 
+    /// Like [`Task::peak_bytes`], without the pages of the program's file. How many of those are
+    /// resident depends on how the file came into the page cache, by tens of megabytes.
+    pub fn peak_data_bytes(&self) -> Result<u64, Failure> {
+        let of_files = self.number("status", "RssFile:")? << 10;
+        Ok(self.peak_bytes()?.saturating_sub(of_files))
+    }
+
     /// How many file descriptors are open now.
     pub fn descriptors(&self) -> Result<usize, Failure> {
         Ok(fs::read_dir(self.0.join("fd"))?.count())
