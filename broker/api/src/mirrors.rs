@@ -86,7 +86,7 @@ pub fn describe(
     let own = metadata.status.lock().mirrors.clone();
     let mut mirrors = metadata.image.mirrors();
     mirrors.retain(|name, _| body.name.as_ref().is_none_or(|wanted| wanted == name));
-    // To find one mirror's topics takes as long as to list those of all mirrors.
+    // All mirrors count, because the search for one mirror's topics reads those of the others.
     let entries = metadata.image.mirror_topic_total() + own.all_partitions().count();
     let agents = mirrors.keys().filter_map(|name| own.agents.get(name));
     let differences = agents.flat_map(|agent| agent.differences.iter().flatten());

@@ -1,5 +1,5 @@
-//! Responses that list thousands of entries of the metadata. To build one takes so long that a
-//! shard's records would wait, so a helper thread does it, from the image that the request has met.
+//! Responses that list thousands of entries of the metadata. A helper thread builds them, so that
+//! the shard's records do not wait. It reads the metadata as it was when the request was handled.
 
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;

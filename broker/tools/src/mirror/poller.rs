@@ -8,8 +8,8 @@ use ringlog_mirror::status::MirrorStatus;
 
 /// How often a command that waits asks for the status.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The status of thousands of topics takes long. A command then pauses for so many times as long,
-/// up to [`POLL_INTERVAL_MAX`], so that it does not slow down the work that it waits for.
+/// After a slow status, a command pauses for this multiple of the time that the status took, up to
+/// [`POLL_INTERVAL_MAX`]. Otherwise it would slow down the work that it waits for.
 const PAUSE_FACTOR: u32 = 10;
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// For how long a command that waits goes on while the cluster does not answer.
