@@ -102,10 +102,10 @@ pub struct ShardConfig {
     /// The most messages that fit into one lane between two shards, a power of two. Lanes are
     /// smaller if there are many shards.
     pub lane_messages: usize,
-    /// The most threads for [`crate::Reactor::blocking_unordered`], for all shards together. They
+    /// The most threads for a disk's unordered jobs of one kind, for all shards together. They
     /// mostly wait for flushes, and a file system completes concurrent flushes together.
     pub unordered_helpers: usize,
-    /// How many disks the shards use. Each of several disks gets helper threads of its own.
+    /// How many disks the shards use. Each disk gets helper threads of its own.
     pub disks: usize,
 }
 

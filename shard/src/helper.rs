@@ -72,23 +72,14 @@ impl JobQueue {
 
 /// The helpers that run the jobs of one shard.
 pub(crate) struct JobRunners {
-    /// A helper for each [`JobQueue`]. The first group serves everything but the disks. If there
-    /// are several disks, a group for each follows, so that one which hangs holds up no other job.
-    pub(crate) groups: Vec<[JobRunner; JobQueue::ALL.len()]>,
+    /// For each disk, a helper for each [`JobQueue`]. So a disk that hangs holds up no other job.
+    pub(crate) disks: Vec<[JobRunner; JobQueue::ALL.len()]>,
+    /// Runs the jobs of [`Reactor::blocking`](crate::Reactor::blocking).
+    pub(crate) ordered: JobRunner,
+    /// Runs the jobs of [`Reactor::blocking_unordered`](crate::Reactor::blocking_unordered).
+    pub(crate) unordered: JobRunner,
     /// Computes this shard's TLS handshakes.
     pub(crate) handshakes: JobRunner,
-}
-
-impl JobRunners {
-    /// How many groups a shard with this many disks has.
-    pub(crate) fn group_count(disks: usize) -> usize {
-        if disks > 1 { 1 + disks } else { 1 }
-    }
-
-    pub(crate) fn of(&self, disk: Option<usize>, queue: JobQueue) -> &JobRunner {
-        let group = disk.filter(|_| self.groups.len() > 1).map_or(0, |disk| 1 + disk);
-        &self.groups[group][queue as usize]
-    }
 }
 
 /// Runs blocking jobs for one shard.

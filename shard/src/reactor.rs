@@ -467,7 +467,7 @@ impl<M: Send + 'static> Reactor<M> {
     /// Runs a job on a helper thread, after this shard's earlier jobs. The result arrives as a
     /// message from this shard itself. A job must not panic.
     pub fn blocking(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.helpers.of(None, JobQueue::Ordered).give(&self.mailbox, job);
+        self.helpers.ordered.give(&self.mailbox, job);
     }
 
     /// Returns a function with which any thread can send this shard one message. The message
@@ -482,10 +482,10 @@ impl<M: Send + 'static> Reactor<M> {
         }
     }
 
-    /// Like [`Reactor::blocking`], but on the shared thread pool: jobs run concurrently, in any
-    /// order.
+    /// Like [`Reactor::blocking`], but on a pool that all shards share: jobs run concurrently, in
+    /// any order. They never wait for the jobs of a disk.
     pub fn blocking_unordered(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.helpers.of(None, JobQueue::Unordered).give(&self.mailbox, job);
+        self.helpers.unordered.give(&self.mailbox, job);
     }
 
     /// Like [`Reactor::blocking`], but on the threads of one of the [disks](ShardConfig::disks).
@@ -495,7 +495,7 @@ impl<M: Send + 'static> Reactor<M> {
         queue: JobQueue,
         job: Box<dyn FnOnce() -> M + Send>,
     ) {
-        self.helpers.of(Some(disk), queue).give(&self.mailbox, job);
+        self.helpers.disks[disk][queue as usize].give(&self.mailbox, job);
     }
 
     /// Sets the time at which [`crate::Service::timer`] is called, replacing any earlier setting.

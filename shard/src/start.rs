@@ -277,9 +277,9 @@ where
 
 /// Starts the helper threads, and returns each shard's access to them.
 fn start_helpers(config: &ShardConfig) -> io::Result<Vec<JobRunners>> {
-    let mut groups = Vec::new();
-    for _ in 0..JobRunners::group_count(config.disks) {
-        groups.push([
+    let mut disks = Vec::new();
+    for _ in 0..config.disks {
+        disks.push([
             ThreadPool::start("ringlog-ordered", config.shards, || {})?,
             ThreadPool::start("ringlog-help", config.unordered_helpers.max(1), || {})?,
             ThreadPool::start("ringlog-back", config.shards, run_in_background)?,
@@ -291,15 +291,21 @@ fn start_helpers(config: &ShardConfig) -> io::Result<Vec<JobRunners>> {
             ThreadPool::start("ringlog-journal", config.shards, || {})?,
         ]);
     }
+    let ordered = ThreadPool::start("ringlog-serial", config.shards, || {})?;
+    // Each shard may keep one thread busy for long, and short jobs must still find theirs.
+    let unordered_max = config.shards + config.unordered_helpers;
+    let unordered = ThreadPool::start("ringlog-compute", unordered_max, || {})?;
     let for_tls = ThreadPool::start("ringlog-tls", config.shards, run_in_background)?;
-    let group = |pools: &[Arc<ThreadPool>; JobQueue::ALL.len()]| {
+    let of_disk = |pools: &[Arc<ThreadPool>; JobQueue::ALL.len()]| {
         JobQueue::ALL.map(|queue| match &pools[queue as usize] {
             pool if queue.is_ordered() => JobRunner::ordered(pool),
             pool => JobRunner::Unordered(pool.clone()),
         })
     };
     let of_shard = |_| JobRunners {
-        groups: groups.iter().map(group).collect(),
+        disks: disks.iter().map(of_disk).collect(),
+        ordered: JobRunner::ordered(&ordered),
+        unordered: JobRunner::Unordered(unordered.clone()),
         handshakes: JobRunner::ordered(&for_tls),
     };
     Ok((0..config.shards).map(of_shard).collect())

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::{
-    CloseReason, ConnId, EventLoopHost, Reactor, ReactorBackend, Service, ShardConfig, ShardId, run,
+    CloseReason, ConnId, EventLoopHost, JobQueue, Reactor, ReactorBackend, Service, ShardConfig, ShardId, run,
 };
 use rustix::time::{ClockId, clock_gettime};
 
@@ -22,6 +22,8 @@ enum Message {
     Flood(u32),
     Job,
     JobsTogether,
+    /// Give the only disk a job that waits for the barrier, and then a job that needs no disk.
+    JobBehindHungDisk(Arc<Barrier>),
     JobDone(u32),
     /// Report the CPU time that the shard's thread has used.
     CpuTime,
@@ -134,6 +136,14 @@ impl Service for Player {
                         Message::JobDone(0)
                     }));
                 }
+            }
+            Message::JobBehindHungDisk(release) => {
+                let hang = move || {
+                    release.wait();
+                    Message::JobDone(0)
+                };
+                reactor.blocking_on_disk(0, JobQueue::Unordered, Box::new(hang));
+                reactor.blocking_unordered(Box::new(|| Message::JobDone(1)));
             }
             Message::CpuTime => {
                 let used = clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap();
@@ -264,6 +274,18 @@ fn unordered_jobs_run_beside_each_other(backend: ReactorBackend) {
     handle.join().unwrap();
 }
 
+fn a_hung_disk_holds_up_no_job_that_needs_no_disk(backend: ReactorBackend) {
+    let (handle, reports) = start(backend, |config| config.unordered_helpers = 1);
+    let release = Arc::new(Barrier::new(2));
+    handle.post(ShardId(0), Message::JobBehindHungDisk(release.clone()));
+    let first = reports.recv_timeout(Duration::from_secs(60));
+    release.wait();
+    assert_eq!(first, Ok(Report::JobDone(1)));
+    assert_eq!(reports.recv(), Ok(Report::JobDone(0)));
+    handle.stop();
+    handle.join().unwrap();
+}
+
 fn timers_fire_and_not_early(backend: ReactorBackend) {
     for host in [EventLoopHost::Bare, EventLoopHost::Glommio] {
         let (handle, reports) = start(backend, |config| {
@@ -323,6 +345,7 @@ on_each_backend!(
     a_full_lane_answers_and_loses_nothing,
     blocking_jobs_run_in_order_and_answer,
     unordered_jobs_run_beside_each_other,
+    a_hung_disk_holds_up_no_job_that_needs_no_disk,
     timers_fire_and_not_early,
     coalescing_delays_messages,
     coalescing_does_not_delay_timers,

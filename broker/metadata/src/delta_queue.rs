@@ -8,9 +8,12 @@
 //! - No delta that is sent both deletes a topic and creates one of the same name. The two would
 //!   share directory names and checkpoint lines, possibly on different shards, so the deletion is
 //!   sent first, by itself.
+//! - The queue is the last owner of each replaced image. To free all that a change has replaced can
+//!   take tens of milliseconds, so a shard must not do it.
 
 use std::sync::Arc;
 
+use crate::MetadataImage;
 use crate::delta::MetadataDelta;
 
 /// The deltas on their way to the shards of one node.
@@ -19,9 +22,10 @@ pub struct DeltaQueue {
     shards: usize,
     /// The number of shards that have not applied the delta in flight yet. 0 if none is in flight.
     shards_behind: usize,
-    /// The delta in flight. Its last owner frees all that the change has replaced, which can take
-    /// tens of milliseconds. So that owner must not be a shard.
+    /// The delta in flight.
     in_flight: Option<Arc<MetadataDelta>>,
+    /// The replaced images that are still in use, for example by a request that waits.
+    replaced: Vec<Arc<MetadataImage>>,
     /// All deltas that were published but not sent yet, merged into one.
     backlog: Option<MetadataDelta>,
     sent_offset: i64,
@@ -35,6 +39,7 @@ impl DeltaQueue {
             shards,
             shards_behind: 0,
             in_flight: None,
+            replaced: Vec::new(),
             backlog: None,
             sent_offset: offset,
             applied_offset: offset,
@@ -65,11 +70,19 @@ impl DeltaQueue {
         self.applied_offset
     }
 
+    /// Frees the replaced images that nobody uses any more. Call it from time to time.
+    pub fn free_unused_images(&mut self) {
+        self.replaced.retain(|image| Arc::strong_count(image) > 1);
+    }
+
     fn send_next(&mut self) -> Option<Arc<MetadataDelta>> {
         if self.shards_behind > 0 {
             return None;
         }
-        self.in_flight = None;
+        if let Some(applied) = self.in_flight.take() {
+            self.replaced.push(Arc::clone(&applied.old));
+        }
+        self.free_unused_images();
         self.applied_offset = self.sent_offset;
         let deletion = self.backlog.as_mut()?.split_off_replaced_topics();
         let delta = deletion.or_else(|| self.backlog.take())?;

@@ -433,11 +433,6 @@ impl MetadataImage {
         self.configs_of(kind, resource)?.get(name).map(String::as_str)
     }
 
-    /// A copy that does not keep this image's ACLs in memory.
-    pub fn without_acls(&self) -> MetadataImage {
-        MetadataImage { acls: Arc::default(), ..self.clone() }
-    }
-
     /// The metadata version whose record versions a writer must use.
     pub fn written_version(&self) -> i16 {
         self.metadata_version().unwrap_or(super::features::METADATA_VERSION_LEVEL)

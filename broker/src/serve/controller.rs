@@ -48,6 +48,7 @@ pub(super) fn thread_config(config: &Config, thread_name: &'static str) -> Shard
         receive_small_buffers: 16,
         ring_entries: 64,
         unordered_helpers: 1,
+        disks: 0,
         ..ShardConfig::default()
     }
 }

@@ -95,9 +95,13 @@ pub(crate) fn start_shards<S: Service>(
         let index = with(|world| world.add_shard(current()));
         let buffer_bytes = [config.receive_small_buffer_bytes, config.receive_buffer_bytes];
         let ring = seam::Ring::Simulated(Ring::new(index, buffer_bytes));
-        let group = |group: usize| JobQueue::ALL.map(|it| helper(group.saturating_sub(1), it));
-        let groups = (0..helper::JobRunners::group_count(config.disks)).map(group).collect();
-        let helpers = helper::JobRunners { groups, handshakes: helper(0, JobQueue::Ordered) };
+        let of_disk = |disk| JobQueue::ALL.map(|queue| helper(disk, queue));
+        let helpers = helper::JobRunners {
+            disks: (0..config.disks).map(of_disk).collect(),
+            ordered: helper(0, JobQueue::Ordered),
+            unordered: helper(0, JobQueue::Unordered),
+            handshakes: helper(0, JobQueue::Ordered),
+        };
         let limits = ShardLimits::of(config);
         let parts = ReactorComponents { ring, bus, mailbox, helpers, pool, listening, limits };
         let mut shard = Shard::new(make(id), Reactor::new(parts));

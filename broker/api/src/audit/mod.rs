@@ -19,6 +19,8 @@ mod mirrors;
 mod settings;
 mod topics;
 
+use std::sync::Arc;
+
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::audit::Auditor;
@@ -75,8 +77,7 @@ pub struct AuditedRequest {
     api: &'static Api,
     version: i16,
     body: Vec<u8>,
-    /// No line needs the old ACLs, and to free thousands of deleted ones would hold up a shard.
-    before: MetadataImage,
+    before: Arc<MetadataImage>,
     was_repeated: bool,
 }
 
@@ -91,12 +92,11 @@ impl AuditedRequest {
     pub fn new(
         auditor: Auditor,
         request: &Request<'_>,
-        before: &MetadataImage,
+        before: Arc<MetadataImage>,
     ) -> Option<AuditedRequest> {
         let Request { api, version, body, .. } = *request;
         let describe = Some(describer(api)?);
         let body = body.to_vec();
-        let before = before.without_acls();
         Some(AuditedRequest { auditor, describe, api, version, body, before, was_repeated: false })
     }
 
@@ -110,7 +110,7 @@ impl AuditedRequest {
         if !AuditedRequest::applies_to(request.api) || *request.principal == Principal::OWN_NODE {
             return None;
         }
-        AuditedRequest::new(metadata.auditor(request), request, &metadata.image)
+        AuditedRequest::new(metadata.auditor(request), request, Arc::clone(&metadata.image))
     }
 
     /// Writes the lines. `response` is the whole frame, or `None` if the outcome is unknown.

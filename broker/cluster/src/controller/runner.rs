@@ -120,7 +120,8 @@ impl RequestRunner<'_> {
             Sender::Forwarded { broker, .. } => (request.principal, Entrance::OtherBroker(broker)),
         };
         let actor = Actor::new(principal, request.peer, request.client_id, via);
-        AuditedRequest::new(self.status.audit_log.auditor(actor), request, newest_image(node))
+        let before = Arc::new(newest_image(node).clone());
+        AuditedRequest::new(self.status.audit_log.auditor(actor), request, before)
     }
 
     /// Like [`RequestRunner::handle`], but only as far as the client's rights go.

@@ -694,6 +694,9 @@ impl Service for MembershipThread {
         if is_tick {
             self.next_tick = Some(now + TICK);
             self.check_new_address(now);
+            if let Some(deltas) = &mut self.deltas {
+                deltas.free_unused_images();
+            }
         }
         self.quorum.poll(reactor, &self.start.cluster.resolver);
         self.poll_replicas(reactor, is_tick);

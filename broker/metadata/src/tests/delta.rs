@@ -156,6 +156,29 @@ fn the_queue_frees_the_old_image_and_not_a_shard() {
 }
 
 #[test]
+fn the_queue_also_frees_an_image_that_a_request_has_kept_over_several_changes() {
+    let mut fold = two_topics();
+    let mut deltas = DeltaQueue::new(1, fold.staged().applied.offset);
+    let mut change = |record| {
+        let sent = deltas.publish(commit(&mut fold, &[record])).expect("nothing is in flight");
+        let old = Arc::clone(&sent.old);
+        drop(sent);
+        assert_eq!(deltas.shard_applied(), None);
+        old
+    };
+    let kept = change(remove(A));
+    let unused = Arc::downgrade(&change(remove(B)));
+    let old = Arc::downgrade(&kept);
+    deltas.free_unused_images();
+    assert!(unused.upgrade().is_none());
+
+    drop(kept);
+    assert!(old.upgrade().is_some(), "the request is not the last owner");
+    deltas.free_unused_images();
+    assert!(old.upgrade().is_none());
+}
+
+#[test]
 fn the_backlog_of_a_stalled_shard_does_not_grow_with_the_number_of_changes() {
     let mut fold = two_topics();
     let mut deltas = DeltaQueue::new(1, fold.staged().applied.offset);

@@ -1,6 +1,6 @@
 //! Has a helper thread build the [responses that would take long](ringlog_api::off_shard).
 //!
-//! A shard has one such job at a time, because produced batches need the same threads. A response
+//! A shard has one such job at a time, so that produced batches still find a thread. A response
 //! counts as the memory of a call until it is built, so further requests for large responses wait
 //! while the account is full.
 
