@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::{
-    CloseReason, ConnId, EventLoopHost, JobQueue, Reactor, ReactorBackend, Service, ShardConfig, ShardId, run,
+    CloseReason, ConnId, EventLoopHost, JobQueue, Reactor, ReactorBackend, Service, ShardConfig,
+    ShardId, run,
 };
 use rustix::time::{ClockId, clock_gettime};
 

@@ -146,25 +146,27 @@ pub enum DiskOpKind<W> {
     },
     /// Close the file's handle.
     Close,
-    /// Put a small file in place, atomically and durably: temporary file, fsync, rename, fsync of
-    /// the directory.
+    /// Put a small file in place atomically: temporary file, fsync, rename.
     Replace {
         /// The file.
         path: PathBuf,
         /// All of its content.
         bytes: Vec<u8>,
+        /// Whether to flush the directory afterwards. Until then, a crash can undo the rename.
+        durable: bool,
     },
     /// Remove a file. A file that is not there is success.
     Remove {
         /// The file.
         path: PathBuf,
     },
-    /// Rename each of a closed segment's files to its [`deleted_name`], one after the other. Flush
-    /// the directory before and after the renames. The first flush ensures that a crash cannot also
-    /// lose the next segment's name. A missing file counts as success.
+    /// Rename each of a closed segment's files to its [`deleted_name`], one after the other, and
+    /// flush the directory. A missing file counts as success.
     Retire {
         /// The files, in the order in which they are renamed.
         paths: Vec<PathBuf>,
+        /// Whether the directory's other entries must be durable before the first rename.
+        ordered: bool,
     },
 }
 

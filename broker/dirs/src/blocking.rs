@@ -116,7 +116,6 @@ impl Disk for BlockingDisk {
 /// Renames files of `dir` to `.deleted`, as [`ringlog_storage::DiskOpKind::Retire`] asks. A file is
 /// removed at once if the disk is too full for its new name.
 pub fn mark_deleted(data: &DataDir, dir: &Path, names: &[PathBuf]) -> io::Result<()> {
-    data.sync_dir(dir)?;
     for path in names.iter().map(|name| dir.join(name)) {
         if let Err(error) = data.rename(&path, deleted_name(&path)) {
             match disk_error(&error).kind {

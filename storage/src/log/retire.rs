@@ -16,7 +16,7 @@
 use std::path::PathBuf;
 
 use super::write::WriteOf;
-use super::{DiskOpPurpose, Log, RecoveryCheckpoints};
+use super::{DiskOpPurpose, Log, PendingDiskOp, RecoveryCheckpoints};
 use crate::ops::{ChunkAllocator, DiskOp, DiskOpKind, FileId, deleted_name};
 use crate::segment::{FileState, file_name};
 
@@ -63,7 +63,17 @@ impl<M: ChunkAllocator> Log<M> {
         }
         let base = self.segments[0].base_offset;
         let paths = RENAMED.map(|suffix| file_name(base, suffix)).into();
-        self.hand_out(0, DiskOpPurpose::Retire, DiskOpKind::Retire { paths }, out);
+        // A crash must not lose the next segment's name too. That of a closed segment is durable.
+        let next = self.segments[1].writer.as_ref();
+        let ordered =
+            next.is_some_and(|next| !next.is_dir_entry_synced || next.state == FileState::Opening);
+        self.hand_out(0, DiskOpPurpose::Retire, DiskOpKind::Retire { paths, ordered }, out);
+    }
+
+    /// Whether a segment is being retired, or can be now.
+    pub(super) fn is_retiring(&self) -> bool {
+        let is_retirement = |op: &PendingDiskOp| matches!(op.purpose, DiskOpPurpose::Retire);
+        self.pending.iter().any(is_retirement) || self.may_retire()
     }
 
     pub(super) fn may_retire(&self) -> bool {
@@ -100,7 +110,7 @@ impl<M: ChunkAllocator> Log<M> {
         self.trim_epochs();
     }
 
-    /// Forgets the leader epochs from before the first segment, and has their file written at once.
+    /// Forgets the leader epochs from before the first segment, and has their file written soon.
     /// A tiered log keeps those of its records in the bucket. So a file that begins before the
     /// first segment is the sign of such a log.
     pub(super) fn trim_epochs(&mut self) {

@@ -108,17 +108,19 @@ impl<M: ChunkAllocator> Log<M> {
         let mut writers = self.segments.range(first_open..).filter_map(|it| it.writer.as_ref());
         let is_wanted =
             |writer: &SegmentWriter| writer.checkpoint.is_some() || writer.seal.is_some();
-        if !self.checkpoints.epochs_dirty
-            || self.checkpoints.epochs_in_flight
-            || !(self.checkpoints.epochs_trimmed || writers.any(is_wanted))
-        {
+        if !self.checkpoints.epochs_dirty || self.checkpoints.epochs_in_flight {
+            return;
+        }
+        // Each retired segment trims the epochs again, so the file waits for the last one.
+        let is_trimmed = self.checkpoints.epochs_trimmed && !self.is_retiring();
+        if !is_trimmed && !writers.any(is_wanted) {
             return;
         }
         self.checkpoints.epochs_dirty = false;
         self.checkpoints.epochs_in_flight = true;
         self.checkpoints.epochs_trimmed = false;
         let bytes = self.epochs.render().into_bytes();
-        let kind = DiskOpKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes };
+        let kind = DiskOpKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes, durable: true };
         self.hand_out(self.segments.len() - 1, DiskOpPurpose::Epochs, kind, out);
     }
 
@@ -261,8 +263,7 @@ impl<M: ChunkAllocator> Log<M> {
         let checkpoint = self.writer_mut(index).checkpoint.as_mut();
         checkpoint.expect("the checkpoint is in progress").files = Some(files.len());
         for (path, bytes) in files {
-            let kind = DiskOpKind::Replace { path, bytes };
-            self.hand_out(index, DiskOpPurpose::CheckpointFile, kind, out);
+            self.hand_out(index, DiskOpPurpose::CheckpointFile, replace(path, bytes), out);
         }
     }
 
@@ -322,8 +323,7 @@ impl<M: ChunkAllocator> Log<M> {
         let seal = self.writer_mut(index).seal.as_mut().expect("the segment is being sealed");
         seal.step = SealStep::Files(files.len());
         for (path, bytes) in files {
-            let kind = DiskOpKind::Replace { path, bytes };
-            self.hand_out(index, DiskOpPurpose::SealFile, kind, out);
+            self.hand_out(index, DiskOpPurpose::SealFile, replace(path, bytes), out);
         }
     }
 
@@ -410,6 +410,14 @@ impl<M: ChunkAllocator> Log<M> {
         let Log { segments, next_id, pending, .. } = self;
         DiskOpSubmitter { next_id, pending, out }.hand_out(segments[index].file, purpose, kind);
     }
+}
+
+/// The op that writes one file of a checkpoint or of a seal.
+fn replace<W>(path: PathBuf, bytes: Vec<u8>) -> DiskOpKind<W> {
+    // Recovery trusts these two only below the recovery point. That moves after the snapshot,
+    // whose flush of the directory covers them too.
+    let can_wait = path.extension().is_some_and(|kind| kind == "index" || kind == "timeindex");
+    DiskOpKind::Replace { path, bytes, durable: !can_wait }
 }
 
 /// Returns the producer snapshot once it is fully encoded, and clears `ticket`.

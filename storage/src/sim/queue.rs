@@ -170,10 +170,15 @@ impl SimDisk {
                 self.queue.open.remove(&op.file);
                 self.queue.closed.insert(op.file);
             }
-            DiskOpKind::Replace { path, bytes } => self.put(&self.queue.dir.join(path), &bytes)?,
+            DiskOpKind::Replace { path, bytes, durable: true } => {
+                self.put(&self.queue.dir.join(path), &bytes)?;
+            }
+            DiskOpKind::Replace { path, bytes, durable: false } => {
+                self.put_unflushed(&self.queue.dir.join(path), &bytes)?;
+            }
             DiskOpKind::Remove { path } => _ = self.unlink(&self.queue.dir.join(path)),
-            DiskOpKind::Retire { paths } => {
-                self.mark_deleted(paths);
+            DiskOpKind::Retire { paths, ordered } => {
+                self.mark_deleted(paths, ordered);
                 let dir = self.queue.dir.clone();
                 self.sync_names(&dir);
             }
@@ -181,8 +186,10 @@ impl SimDisk {
         Ok(())
     }
 
-    fn mark_deleted(&mut self, paths: Vec<PathBuf>) {
-        self.sync_names(&self.queue.dir.clone());
+    fn mark_deleted(&mut self, paths: Vec<PathBuf>, ordered: bool) {
+        if ordered {
+            self.sync_names(&self.queue.dir.clone());
+        }
         for path in paths {
             let path = self.queue.dir.join(path);
             // A segment need not have every kind of file.
@@ -267,7 +274,7 @@ impl SimDisk {
                     self.volume.files[node].write(at as usize, &bytes[..count]);
                 }
             }
-            DiskOpKind::Replace { path, bytes } => {
+            DiskOpKind::Replace { path, bytes, .. } => {
                 self.put_partly(&self.queue.dir.join(path), &bytes);
             }
             DiskOpKind::Sync { .. } => {
@@ -277,9 +284,9 @@ impl SimDisk {
                     self.volume.files[node].flush_first(part);
                 }
             }
-            DiskOpKind::Retire { mut paths } => {
+            DiskOpKind::Retire { mut paths, ordered } => {
                 paths.truncate(self.random.index(paths.len() + 1));
-                self.mark_deleted(paths);
+                self.mark_deleted(paths, ordered);
             }
             DiskOpKind::WriteBack { .. }
             | DiskOpKind::Truncate { .. }

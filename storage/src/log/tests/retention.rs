@@ -3,7 +3,7 @@
 use ringlog_ids::WallTime;
 
 use super::*;
-use crate::{CleanupPolicy, FlushPolicy, RetentionConfig};
+use crate::{CleanupPolicy, EPOCHS_NAME, FlushPolicy, RetentionConfig};
 
 fn one_second() -> LogConfig {
     LogConfig {
@@ -30,6 +30,33 @@ fn a_segment_without_timestamps_ages_from_its_last_change() {
         None,
         "an empty log does not roll"
     );
+}
+
+#[test]
+fn retiring_a_closed_segment_takes_one_flush_and_the_epochs_are_written_after_the_last() {
+    let mut bench = Bench::new(config());
+    for _ in 0..4 {
+        bench.append(1, 10);
+        bench.log().roll_now();
+        bench.settle();
+    }
+    bench.log().advance_log_start(3);
+    let mut steps = Vec::new();
+    loop {
+        for op in bench.take() {
+            match op.kind {
+                DiskOpKind::Retire { ordered: false, .. } => steps.push("retire"),
+                DiskOpKind::Retire { ordered: true, .. } => steps.push("flush and retire"),
+                DiskOpKind::Replace { .. } => steps.push("epochs"),
+                _ => {}
+            }
+            bench.disk.submit(op);
+        }
+        let Some(done) = bench.disk.step() else { break };
+        bench.log().done(done);
+    }
+    assert_eq!(steps, ["retire", "retire", "retire", "epochs"]);
+    assert_eq!(bench.file(Path::new(EPOCHS_NAME)), b"0\n1\n0 3\n");
 }
 
 #[test]
