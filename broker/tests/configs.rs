@@ -251,6 +251,25 @@ fn broker_defaults_for_keys_and_timestamps_reach_existing_topics() {
 }
 
 #[test]
+fn a_default_that_takes_several_turns_has_reached_every_topic_when_it_is_confirmed() {
+    let broker = Broker::start_with(Options { shards: 1, ..Options::default() });
+    let mut client = broker.client();
+    // A turn has time for 250 topics.
+    let count = 800;
+    let topics = Vec::from_iter((0..count).map(|number| topic(&format!("t{number}"), 1, 1, &[])));
+    let request = CreateTopicsRequest { topics, timeout_ms: 60_000, ..Default::default() };
+    let created: CreateTopicsResponse = client.call(&create_topics::API, 7, &request);
+    assert_eq!(created.topics.len(), count);
+
+    set(&mut client, BROKER, "", &["log.cleanup.policy=compact"]);
+    for created in created.topics {
+        let topic = Topic { name: created.name, id: created.topic_id };
+        let response = client.produce(&topic, 0, batch(&[b"without a key"]));
+        assert_eq!(response.error_code, ErrorCode::InvalidRecord, "{}", topic.name);
+    }
+}
+
+#[test]
 fn rule_63_settings_are_replaced_in_every_version() {
     let broker = Broker::start();
     let mut client = broker.client();

@@ -130,6 +130,27 @@ fn a_failover_caps_the_offsets_at_the_end_of_the_copy() {
     assert!(copied < 23 && committed(&new).as_i64() <= Some(end), "{copied}, {end}");
 }
 
+/// A helper thread builds the status of so many topics.
+#[test]
+fn a_large_mirror_reports_each_topic_and_fails_over() {
+    let (source, old) = start_source();
+    let names = Vec::from_iter((0..150).map(|number| format!("orders-{number}")));
+    let mut client = source.client();
+    for name in &names {
+        client.create(name, 1);
+    }
+    let (_target, new) = start();
+    create(&new, &old);
+    let reported = status(&new).to_string();
+    for name in &names {
+        assert!(reported.contains(&format!("\"{name}\"")), "{name} is missing");
+    }
+    new.out("mirror failover old --yes");
+    for name in &names {
+        new.feed(&format!("produce {name}"), b"after the failover\n");
+    }
+}
+
 #[test]
 fn a_promotion_refuses_a_topic_that_cannot_be_created() {
     let (_source, old) = start_source();

@@ -39,6 +39,8 @@ pub enum TurnTask {
     CoordinatorLoads,
     /// Coordinators that run their timers. After a topic's deletion, all of them sweep.
     CoordinatorTimers,
+    /// The topics whose open logs get new settings.
+    Reconfigurations,
     /// Housekeeping: partitions whose waiting batches are tried again.
     AppendRetries,
     /// Housekeeping: attempts to take a file descriptor from an idle log.
@@ -70,6 +72,7 @@ impl TurnTask {
             // A plain offset takes far less. But a request that crosses shards waits for three
             // turns of its connection's shard, and a flood of commits would make each of them long.
             TurnTask::CoordinatorDecisions => 16_000,
+            TurnTask::Reconfigurations => 32_000,
             TurnTask::CoordinatorTimers => TURN_NANOS / 2,
         }
     }

@@ -532,8 +532,9 @@ impl ExistingMirror<'_> {
             let text = format!("The mirror has no topic {unknown:.249}.");
             return refuse(ErrorCode::UnknownTopicOrPartition, text);
         }
+        let names = BTreeSet::from_iter(names);
         let topics = self.topics.iter_mut();
-        let chosen = topics.filter(|(name, _)| names.is_empty() || names.contains(name));
+        let chosen = topics.filter(move |(name, _)| names.is_empty() || names.contains(name));
         Ok(chosen.map(|(_, topic)| topic))
     }
 

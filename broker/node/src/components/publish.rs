@@ -1,21 +1,22 @@
 //! Applies the metadata that the controller publishes to one shard: logs are opened, reconfigured
 //! and removed, and coordinators are told.
 //!
-//! Invariant: a delta counts as applied when every log that it adds is open (or known to be
-//! unusable) and the name of every log that it drops is free. A log directory that is down is not
-//! waited for. It then gets no new log until it has caught up.
+//! Invariant: a delta counts as applied when every open log has its new settings, every log that it
+//! adds is open (or known to be unusable), and the name of every log that it drops is free. A log
+//! directory that is down is not waited for. It then gets no new log until it has caught up.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog_api::MetadataCache;
+use ringlog_budgets::turn::TurnTask;
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::cluster::holds::RetentionHolds;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::placement::balance::SATURATED_PERCENT;
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{MetadataDelta, TopicImage, TopicPartition, no_effect, rules};
+use ringlog_metadata::{MetadataDelta, TopicImage, TopicPartition, no_effect, rules, tiering};
 use ringlog_metrics::change_log::{ChangeLog, record_elections};
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::slab::LogKey;
@@ -32,6 +33,8 @@ use crate::logs::lifecycle::LogManager;
 pub struct MetadataPublisher {
     /// Whether a delta has arrived that is not yet reported as applied.
     is_applying: bool,
+    /// The topics whose open logs still have the settings from before that delta.
+    outdated: Vec<Uuid>,
     /// The log directories that were not waited for, and have not caught up.
     lagging: BTreeSet<DirIndex>,
     /// Logs partition changes. Only shard 0 uses it.
@@ -75,9 +78,7 @@ impl MetadataPublisher {
         if !names.is_empty() {
             coordinators.topics_deleted(cx, &names);
         }
-        // Update settings first, or a smaller ISR would acknowledge writes by the old
-        // `min.insync.replicas`.
-        refresh_partitions(cx, delta);
+        self.refresh_partitions(cx, delta);
         for (topic, indexes) in delta.changed_topics() {
             add_topic(cx, topic, indexes);
             for &index in indexes {
@@ -107,6 +108,35 @@ impl MetadataPublisher {
         self.is_applying = true;
     }
 
+    /// Updates the open partitions whose settings the delta changes. A changed default concerns
+    /// all topics, so those that can wait are spread over several turns.
+    fn refresh_partitions(&mut self, cx: &mut Context<'_>, delta: &MetadataDelta) {
+        let reconfigured = reconfigured_topics(cx, delta);
+        // A smaller ISR must not acknowledge writes by the old `min.insync.replicas`.
+        let changed = BTreeSet::from_iter(delta.changed_topics().map(|(topic, _)| topic.id));
+        for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {
+            if changed.contains(&topic.id) || needs_settings_at_once(delta, &topic.name) {
+                refresh_topic(cx, topic.id);
+            } else {
+                self.outdated.push(topic.id);
+            }
+        }
+        self.refresh_outdated(cx);
+    }
+
+    /// Gives as many topics their new settings as this turn has time for.
+    pub fn refresh_outdated(&mut self, cx: &mut Context<'_>) {
+        while let Some(id) = self.outdated.pop_if(|_| cx.turn.try_spend(TurnTask::Reconfigurations))
+        {
+            refresh_topic(cx, id);
+        }
+    }
+
+    /// Whether [`MetadataPublisher::refresh_outdated`] has work.
+    pub fn has_outdated(&self) -> bool {
+        !self.outdated.is_empty()
+    }
+
     /// Reconfigures all logs for new holds.
     pub fn apply_holds(cx: &mut Context<'_>, holds: Arc<RetentionHolds>) {
         let problems = problems_to_log(cx.metadata);
@@ -124,7 +154,7 @@ impl MetadataPublisher {
         lifecycle: &LogManager,
         checkpoints: &OffsetCheckpoints,
     ) {
-        if !self.is_applying && self.lagging.is_empty() {
+        if self.has_outdated() || (!self.is_applying && self.lagging.is_empty()) {
             return;
         }
         let dirs = &cx.shared.dirs.open;
@@ -185,8 +215,8 @@ fn add_topic(cx: &mut Context<'_>, topic: &TopicImage, changed: &BTreeSet<i32>) 
     }
 }
 
-/// Updates the open partitions whose configs the delta changes.
-fn refresh_partitions(cx: &mut Context<'_>, delta: &MetadataDelta) {
+/// The topics whose effective settings the delta may change.
+fn reconfigured_topics(cx: &Context<'_>, delta: &MetadataDelta) -> BTreeSet<Uuid> {
     let mut reconfigured = delta.reconfigured_topics(cx.shared.config.node_id);
     if !delta.changed_configs().is_empty() {
         // The coordinators' logs are as durable as the most durable topic.
@@ -200,9 +230,18 @@ fn refresh_partitions(cx: &mut Context<'_>, delta: &MetadataDelta) {
             }
         }
     }
-    for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {
-        refresh_topic(cx, topic.id);
-    }
+    reconfigured
+}
+
+/// Whether something else that the delta changes relies on the new settings of `topic`.
+fn needs_settings_at_once(delta: &MetadataDelta, topic: &str) -> bool {
+    // No other topic may become more durable than the coordinators' logs.
+    CoordinatorKind::of_topic(topic).is_some()
+        // A tiered replica acts on its settings and the image together.
+        || tiering::is_enabled(&delta.old, topic)
+        || tiering::is_enabled(&delta.new, topic)
+        // The mirror lets go of a promoted topic when it sees that the topic takes writes.
+        || (!delta.new.is_read_only(topic) && delta.old.is_read_only(topic))
 }
 
 fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {

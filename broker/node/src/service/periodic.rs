@@ -108,6 +108,8 @@ const WORK: &[PeriodicWork] = &[
         shard.components.partition_calls.resume(cx, &mut shard.components.coordinators)
     })
     .due(|cx, shard| now_if(cx, shard.components.partition_calls.has_postponed())),
+    each_turn(|cx, shard| shard.components.publisher.refresh_outdated(cx))
+        .due(|cx, shard| now_if(cx, shard.components.publisher.has_outdated())),
     each_turn(|cx, shard| shard.components.continue_long_request(cx))
         .due(|cx, shard| now_if(cx, shard.components.long_requests.has_work(cx))),
     each_turn(|cx, shard| shard.clients.rotate(cx, &mut shard.components))
