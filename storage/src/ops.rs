@@ -146,14 +146,13 @@ pub enum DiskOpKind<W> {
     },
     /// Close the file's handle.
     Close,
-    /// Put a small file in place atomically: temporary file, fsync, rename.
+    /// Put a small file in place, atomically and durably: temporary file, fsync, rename, fsync of
+    /// the directory.
     Replace {
         /// The file.
         path: PathBuf,
         /// All of its content.
         bytes: Vec<u8>,
-        /// Whether to flush the directory afterwards. Until then, a crash can undo the rename.
-        durable: bool,
     },
     /// Remove a file. A file that is not there is success.
     Remove {

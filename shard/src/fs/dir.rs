@@ -263,13 +263,6 @@ impl DataDir {
     /// Replaces a file atomically and durably. After a crash the file has either the old content or
     /// the new content.
     pub fn replace(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
-        self.replace_unflushed(&path, bytes)?;
-        sync_dir(self.path(path).parent().unwrap_or(&self.0))
-    }
-
-    /// Like [`DataDir::replace`], but a crash can bring the old content back until the file's
-    /// directory is flushed.
-    pub fn replace_unflushed(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
         let path = self.path(path);
         let mut replacement = path.clone().into_os_string();
         replacement.push(REPLACEMENT_SUFFIX);
@@ -278,8 +271,12 @@ impl DataDir {
             write_file(&replacement, bytes)?.sync_all()?;
             rename(&replacement, &path)
         };
-        // On a full disk, the temporary file would hold space that other writes need.
-        write().inspect_err(|_| _ = remove_file(&replacement))
+        if let Err(error) = write() {
+            // On a full disk, the temporary file would hold space that other writes need.
+            let _ = remove_file(&replacement);
+            return Err(error);
+        }
+        sync_dir(path.parent().unwrap_or(&self.0))
     }
 
     /// Like [`DataDir::replace`], but also works on a volume without free inodes if the file's

@@ -52,6 +52,12 @@ impl<M: ChunkAllocator> Log<M> {
     /// The files that were renamed to `.deleted` since the last call, relative to the data
     /// directory. The caller removes them after `file.delete.delay.ms`; some may not exist.
     pub fn take_deleted_files(&mut self) -> Vec<PathBuf> {
+        // Without these files, epochs from before the first segment would make the next start
+        // believe that the log begins in a remote store. So they wait for the epochs' file.
+        let RecoveryCheckpoints { epochs_trimmed, epochs_in_flight, .. } = self.checkpoints;
+        if (epochs_trimmed || epochs_in_flight) && self.failure.is_none() {
+            return Vec::new();
+        }
         std::mem::take(&mut self.removals.delayed)
     }
 

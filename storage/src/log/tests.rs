@@ -270,7 +270,7 @@ fn describe(kind: &DiskOpKind<SimWrite>) -> String {
         DiskOpKind::Sync { entry: true } => "sync with its entry".to_owned(),
         DiskOpKind::Truncate { size } => format!("truncate {size}"),
         DiskOpKind::Close => "close".to_owned(),
-        DiskOpKind::Replace { path, bytes, .. } => {
+        DiskOpKind::Replace { path, bytes } => {
             format!("replace {} {}", name(path), bytes.len())
         }
         DiskOpKind::Remove { path } => format!("remove {}", name(path)),

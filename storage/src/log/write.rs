@@ -120,7 +120,7 @@ impl<M: ChunkAllocator> Log<M> {
         self.checkpoints.epochs_in_flight = true;
         self.checkpoints.epochs_trimmed = false;
         let bytes = self.epochs.render().into_bytes();
-        let kind = DiskOpKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes, durable: true };
+        let kind = DiskOpKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes };
         self.hand_out(self.segments.len() - 1, DiskOpPurpose::Epochs, kind, out);
     }
 
@@ -263,7 +263,8 @@ impl<M: ChunkAllocator> Log<M> {
         let checkpoint = self.writer_mut(index).checkpoint.as_mut();
         checkpoint.expect("the checkpoint is in progress").files = Some(files.len());
         for (path, bytes) in files {
-            self.hand_out(index, DiskOpPurpose::CheckpointFile, replace(path, bytes), out);
+            let kind = DiskOpKind::Replace { path, bytes };
+            self.hand_out(index, DiskOpPurpose::CheckpointFile, kind, out);
         }
     }
 
@@ -323,7 +324,8 @@ impl<M: ChunkAllocator> Log<M> {
         let seal = self.writer_mut(index).seal.as_mut().expect("the segment is being sealed");
         seal.step = SealStep::Files(files.len());
         for (path, bytes) in files {
-            self.hand_out(index, DiskOpPurpose::SealFile, replace(path, bytes), out);
+            let kind = DiskOpKind::Replace { path, bytes };
+            self.hand_out(index, DiskOpPurpose::SealFile, kind, out);
         }
     }
 
@@ -410,14 +412,6 @@ impl<M: ChunkAllocator> Log<M> {
         let Log { segments, next_id, pending, .. } = self;
         DiskOpSubmitter { next_id, pending, out }.hand_out(segments[index].file, purpose, kind);
     }
-}
-
-/// The op that writes one file of a checkpoint or of a seal.
-fn replace<W>(path: PathBuf, bytes: Vec<u8>) -> DiskOpKind<W> {
-    // Recovery trusts these two only below the recovery point. That moves after the snapshot,
-    // whose flush of the directory covers them too.
-    let can_wait = path.extension().is_some_and(|kind| kind == "index" || kind == "timeindex");
-    DiskOpKind::Replace { path, bytes, durable: !can_wait }
 }
 
 /// Returns the producer snapshot once it is fully encoded, and clears `ticket`.

@@ -226,18 +226,11 @@ impl SimDisk {
     }
 
     pub(super) fn put(&mut self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-        self.put_unflushed(path, bytes)?;
-        let (dir, _) = self.locate(path)?;
-        self.volume.dirs[dir].flush();
-        Ok(())
-    }
-
-    /// Replaces a file, but does not flush its directory.
-    pub(super) fn put_unflushed(&mut self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
         let (dir, name) = self.locate(path)?;
         let node = self.volume.add_file(dir, name);
         self.volume.files[node].write(0, bytes);
         self.volume.files[node].flush();
+        self.volume.dirs[dir].flush();
         Ok(())
     }
 

@@ -170,12 +170,7 @@ impl SimDisk {
                 self.queue.open.remove(&op.file);
                 self.queue.closed.insert(op.file);
             }
-            DiskOpKind::Replace { path, bytes, durable: true } => {
-                self.put(&self.queue.dir.join(path), &bytes)?;
-            }
-            DiskOpKind::Replace { path, bytes, durable: false } => {
-                self.put_unflushed(&self.queue.dir.join(path), &bytes)?;
-            }
+            DiskOpKind::Replace { path, bytes } => self.put(&self.queue.dir.join(path), &bytes)?,
             DiskOpKind::Remove { path } => _ = self.unlink(&self.queue.dir.join(path)),
             DiskOpKind::Retire { paths, ordered } => {
                 self.mark_deleted(paths, ordered);
@@ -274,7 +269,7 @@ impl SimDisk {
                     self.volume.files[node].write(at as usize, &bytes[..count]);
                 }
             }
-            DiskOpKind::Replace { path, bytes, .. } => {
+            DiskOpKind::Replace { path, bytes } => {
                 self.put_partly(&self.queue.dir.join(path), &bytes);
             }
             DiskOpKind::Sync { .. } => {

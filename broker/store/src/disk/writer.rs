@@ -635,12 +635,7 @@ fn run_blocking(
             }
             Ok(Some(SegmentFile { handle: file, _lease: lease }))
         }
-        DiskOpKind::Replace { path: name, bytes, durable: true } => {
-            data.replace(path(name), bytes).map(|()| None)
-        }
-        DiskOpKind::Replace { path: name, bytes, durable: false } => {
-            data.replace_unflushed(path(name), bytes).map(|()| None)
-        }
+        DiskOpKind::Replace { path: name, bytes } => data.replace(path(name), bytes).map(|()| None),
         DiskOpKind::Remove { path: name } => remove_if_there(data, &path(name)).map(|()| None),
         DiskOpKind::Retire { paths, ordered } => {
             if *ordered {

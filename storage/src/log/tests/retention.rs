@@ -54,8 +54,12 @@ fn retiring_a_closed_segment_takes_one_flush_and_the_epochs_are_written_after_th
         }
         let Some(done) = bench.disk.step() else { break };
         bench.log().done(done);
+        if !bench.log().take_deleted_files().is_empty() {
+            steps.push("free");
+            break;
+        }
     }
-    assert_eq!(steps, ["retire", "retire", "retire", "epochs"]);
+    assert_eq!(steps, ["retire", "retire", "retire", "epochs", "free"]);
     assert_eq!(bench.file(Path::new(EPOCHS_NAME)), b"0\n1\n0 3\n");
 }
 
