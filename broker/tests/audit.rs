@@ -1,9 +1,11 @@
 //! The audit lines of real processes. `broker/docs/operating/audit.md` says what they promise.
 
 use ringlog_client::requests;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_configs::{
     self, AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse,
 };
+use ringlog_wire::api::create_topics::{self, CreateTopicsRequest, CreateTopicsResponse};
 use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 use ringlog_wire::api::delete_topics::{self, DeleteTopicsResponse};
 use ringlog_wire::api::metadata::{self, MetadataResponse};
@@ -129,6 +131,40 @@ fn access_quotas_and_offsets_have_their_lines() {
         one_line(&node, line);
     }
     assert!(!node.log_text().contains("-secret"));
+}
+
+/// A helper thread finishes so large a response, and writes its lines.
+#[test]
+fn a_large_request_has_all_its_lines_also_if_its_client_has_left() {
+    const TOPICS: usize = 100;
+    let (node, cli) = start(OPEN_WITH_ACLS);
+    cli.out("acl add --allow-principal User:bob --operation all --topic stays-7");
+    cli.out("acl add --allow-principal User:ANONYMOUS --operation describe --cluster");
+    let creation = |prefix: &str| {
+        let topic = |number| requests::create_topic(&format!("{prefix}-{number}"), 1, 1, []).topics;
+        let topics = (0..TOPICS).flat_map(topic).collect();
+        CreateTopicsRequest { topics, timeout_ms: 60_000, ..Default::default() }
+    };
+    let done_lines = |prefix: &str| {
+        let lines = audit_lines(&node.log_text());
+        let is_done = |line: &&String| line.contains(prefix) && line.contains("outcome=done");
+        lines.iter().filter(is_done).count()
+    };
+
+    let response: CreateTopicsResponse =
+        node.client().call(&create_topics::API, 7, &creation("stays"));
+    assert_eq!(response.topics.len(), TOPICS);
+    let refused = response.topics.iter().filter(|topic| topic.error_code != ErrorCode::None);
+    assert!(refused.map(|topic| &topic.name).eq(["stays-7"]));
+    assert_eq!(done_lines("create-topic resource=\"Topic:stays-"), TOPICS - 1);
+
+    let clients = [1, 2, 3, 4].map(|number| {
+        let mut client = node.client();
+        client.send(&create_topics::API, 7, &creation(&format!("leaves-{number}")));
+        client
+    });
+    drop(clients);
+    wait_until("the lines", || done_lines("Topic:leaves-") == 4 * TOPICS);
 }
 
 #[test]

@@ -60,9 +60,13 @@ pub(crate) fn handle_decoded(
                       result: Result<Vec<u8>, ForwardFailure>| {
         match result.map_err(explain) {
             Ok(response) => {
-                let parsed = header::parse_response(to.api, to.version, &response);
-                let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
-                HandlerOutcome::Respond(EncodedResponse { errors, ..framed(&response) })
+                // The audit lines come from the request too.
+                let bytes = sent.envelope.request_data.len() + response.len();
+                HandlerOutcome::respond_by_size(bytes, move || {
+                    let parsed = header::parse_response(to.api, to.version, &response);
+                    let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
+                    EncodedResponse { errors, ..framed(&response) }
+                })
             }
             // On a new connection the client asks for the API versions again.
             Err(MetadataError { code: code @ ErrorCode::UnsupportedVersion, .. }) => {

@@ -1,13 +1,13 @@
-//! Responses that list thousands of entries of the metadata. A helper thread builds them, so that
-//! the shard's records do not wait. It reads the metadata as it was when the request was handled.
+//! Responses that take long: those that list thousands of entries of the metadata, and those of the
+//! controller to thousands of changes. A helper thread builds them, so that the shard's records do
+//! not wait. It reads the metadata as it was when the request was handled.
 
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::message::Message;
 
-use crate::request::{EncodedResponse, ResponseTarget};
+use crate::request::EncodedResponse;
 
-/// A shard builds a response of up to this many bytes itself, which takes about a millisecond.
+/// A shard builds a response of up to this many bytes itself, which takes a few milliseconds.
 pub(crate) const ON_SHARD_BYTES_MAX: usize = 64 << 10;
 /// While a response is built, it takes about so many times the memory of its encoded form.
 const BUILDING_FACTOR: usize = 4;
@@ -29,20 +29,26 @@ impl From<BuiltResponse> for EncodedResponse<Slice> {
 pub struct ResponseJob {
     /// The response's estimated size.
     pub(crate) response_bytes: usize,
-    build: Box<dyn FnOnce() -> BuiltResponse + Send>,
+    /// Whether the job writes audit lines, so that it has to run even if its client has left.
+    pub is_audited: bool,
+    build: Box<dyn FnOnce() -> EncodedResponse<Slice> + Send>,
 }
 
 impl ResponseJob {
-    pub(crate) fn new<R: Message>(
-        to: ResponseTarget,
+    pub(crate) fn new(
         response_bytes: usize,
-        build: impl FnOnce() -> R + Send + 'static,
+        build: impl FnOnce() -> EncodedResponse<Slice> + Send + 'static,
     ) -> ResponseJob {
-        let build = Box::new(move || {
-            let EncodedResponse { bytes, errors, .. } = to.respond(&build());
-            BuiltResponse { bytes, errors }
-        });
-        ResponseJob { response_bytes, build }
+        ResponseJob { response_bytes, is_audited: false, build: Box::new(build) }
+    }
+
+    /// Adds a last step, which gets the response so far.
+    pub(crate) fn then(
+        self,
+        step: impl FnOnce(EncodedResponse<Slice>) -> EncodedResponse<Slice> + Send + 'static,
+    ) -> ResponseJob {
+        let build = self.build;
+        ResponseJob { build: Box::new(|| step(build())), ..self }
     }
 
     /// The approximate bytes of memory that [`ResponseJob::run`] needs.
@@ -52,6 +58,7 @@ impl ResponseJob {
 
     /// Builds the response.
     pub fn run(self) -> BuiltResponse {
-        (self.build)()
+        let EncodedResponse { bytes, errors, .. } = (self.build)();
+        BuiltResponse { bytes, errors }
     }
 }

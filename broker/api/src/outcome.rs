@@ -206,6 +206,18 @@ impl From<BadRequest> for HandlerOutcome {
 }
 
 impl HandlerOutcome {
+    /// Replies with what `build` returns. That runs [off the shard](crate::off_shard) if it has to
+    /// go through many `bytes`.
+    pub(crate) fn respond_by_size(
+        bytes: usize,
+        build: impl FnOnce() -> EncodedResponse<Slice> + Send + 'static,
+    ) -> HandlerOutcome {
+        match bytes {
+            ..=ON_SHARD_BYTES_MAX => HandlerOutcome::Respond(build()),
+            _ => HandlerOutcome::RespondOffShard(ResponseJob::new(bytes, build)),
+        }
+    }
+
     /// The size of a reply that needs nothing but the metadata and may be made again later, or
     /// else 0.
     pub fn own_response_bytes(&self) -> usize {
@@ -268,10 +280,7 @@ impl Request<'_> {
         build: impl FnOnce() -> R + Send + 'static,
     ) -> HandlerOutcome {
         let to = self.response_target();
-        match response_bytes {
-            ..=ON_SHARD_BYTES_MAX => HandlerOutcome::Respond(to.respond(&build())),
-            _ => HandlerOutcome::RespondOffShard(ResponseJob::new(to, response_bytes, build)),
-        }
+        HandlerOutcome::respond_by_size(response_bytes, move || to.respond(&build()))
     }
 
     /// Wraps `respond`, which builds a response from results, so that the response is framed as the

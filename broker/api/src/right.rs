@@ -18,7 +18,7 @@ pub type Screen =
     fn(&AccessGuard<'_>, &MetadataImage, &Request<'_>) -> Result<AuthorizedPart, DecodeError>;
 
 /// Adds the refused resources to the handler's response, which is a whole frame.
-pub type Complete = Box<dyn FnOnce(Vec<u8>) -> EncodedResponse<Slice>>;
+pub type Complete = Box<dyn FnOnce(Vec<u8>) -> EncodedResponse<Slice> + Send>;
 
 /// The part of a request that its handler may see.
 pub struct AuthorizedPart {
@@ -95,6 +95,9 @@ impl fmt::Display for RequiredRight {
 pub fn completed(outcome: HandlerOutcome, complete: Complete) -> HandlerOutcome {
     match outcome {
         HandlerOutcome::Respond(response) => HandlerOutcome::Respond(complete(response.bytes)),
+        HandlerOutcome::RespondOffShard(job) => {
+            HandlerOutcome::RespondOffShard(job.then(|response| complete(response.bytes)))
+        }
         HandlerOutcome::Forward(wrapped, after) => HandlerOutcome::Forward(
             wrapped,
             Box::new(|metadata, envelope, result| {
@@ -105,7 +108,6 @@ pub fn completed(outcome: HandlerOutcome, complete: Complete) -> HandlerOutcome 
         HandlerOutcome::CallCoordinators(_)
         | HandlerOutcome::RespondAndCreate(..)
         | HandlerOutcome::RespondAndMove(..)
-        | HandlerOutcome::RespondOffShard(_)
         | HandlerOutcome::CallPartitions(_)
         | HandlerOutcome::FindOffsets(..)
         | HandlerOutcome::ReadShareOffsets(_)

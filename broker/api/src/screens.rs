@@ -39,7 +39,7 @@ const REFUSED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 pub(crate) fn screened<R: Message>(
     request: &Request<'_>,
     allowed: &impl Message,
-    complete: impl FnOnce(&mut R) + 'static,
+    complete: impl FnOnce(&mut R) + Send + 'static,
 ) -> Screening {
     let to = request.response_target();
     let mut body = Vec::new();

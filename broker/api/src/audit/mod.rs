@@ -130,6 +130,13 @@ impl AuditedRequest {
                 self.finish(Some(&response.bytes));
                 HandlerOutcome::Respond(response)
             }
+            HandlerOutcome::RespondOffShard(mut job) => {
+                job.is_audited = true;
+                HandlerOutcome::RespondOffShard(job.then(|response| {
+                    self.finish(Some(&response.bytes));
+                    response
+                }))
+            }
             HandlerOutcome::Forward(mut wrapped, after) => {
                 wrapped.envelope.is_audited = true;
                 wrapped.bytes += self.body.len();
@@ -155,7 +162,6 @@ impl AuditedRequest {
             }
             HandlerOutcome::RespondAndCreate(..)
             | HandlerOutcome::RespondAndMove(..)
-            | HandlerOutcome::RespondOffShard(_)
             | HandlerOutcome::FindOffsets(..)
             | HandlerOutcome::ReadShareOffsets(_)
             | HandlerOutcome::Diagnose(_)

@@ -40,9 +40,9 @@ impl ResponseJobs {
         self.start_next(cx);
     }
 
-    /// Drops the waiting job of a connection that has ended.
+    /// Drops the waiting job of a connection that has ended, unless the audit needs it.
     pub fn disconnected(&mut self, conn: ConnId) {
-        self.waiting.retain(|(to, ..)| to.conn != conn);
+        self.waiting.retain(|(to, _, job)| to.conn != conn || job.is_audited);
     }
 
     fn start_next(&mut self, cx: &mut Context<'_>) {
