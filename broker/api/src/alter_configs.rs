@@ -89,7 +89,7 @@ impl CheckedResources {
     }
 
     /// Forwards `body` unless all resources are refused or `check` fails, and merges the results.
-    fn forward<R: Message + 'static>(
+    fn forward<R: Message + Send + 'static>(
         self,
         request: &Request<'_>,
         body: &impl Message,
@@ -114,10 +114,11 @@ impl CheckedResources {
         if !is_needed {
             return HandlerOutcome::Respond(respond(Ok(Results::new())));
         }
-        let mut outcome =
-            forward::call(request, request.api, request.version, body, move |_, response| {
-                respond(response.map(results_of))
-            });
+        let bytes = request.body.len();
+        let then = move |_: &MetadataCache, response: Result<R, MetadataError>| {
+            HandlerOutcome::respond_by_size(bytes, move || respond(response.map(results_of)))
+        };
+        let mut outcome = forward::call(request, request.api, request.version, body, then);
         if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
             wrapped.check = check;
         }

@@ -60,8 +60,8 @@ pub(crate) fn handle_decoded(
                       result: Result<Vec<u8>, ForwardFailure>| {
         match result.map_err(explain) {
             Ok(response) => {
-                // The audit lines come from the request too.
-                let bytes = sent.envelope.request_data.len() + response.len();
+                // The refused entries and the audit lines come from the request.
+                let bytes = sent.bytes + response.len();
                 HandlerOutcome::respond_by_size(bytes, move || {
                     let parsed = header::parse_response(to.api, to.version, &response);
                     let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
@@ -91,7 +91,7 @@ pub fn call<R: Message>(
     api: &'static Api,
     version: i16,
     body: &impl Message,
-    then: impl FnOnce(&MetadataCache, Result<R, MetadataError>) -> EncodedResponse<Slice> + 'static,
+    then: impl FnOnce(&MetadataCache, Result<R, MetadataError>) -> HandlerOutcome + 'static,
 ) -> HandlerOutcome {
     let mut bytes = Vec::new();
     body.write(version, &mut bytes);
@@ -100,7 +100,7 @@ pub fn call<R: Message>(
     let after = move |metadata: &MetadataCache,
                       _: &EnvelopedRequest,
                       result: Result<Vec<u8>, ForwardFailure>| {
-        HandlerOutcome::Respond(then(metadata, decoded(api, version, result)))
+        then(metadata, decoded(api, version, result))
     };
     HandlerOutcome::Forward(Box::new(wrapped), Box::new(after))
 }
@@ -127,7 +127,7 @@ pub fn create_on_first_use<R: Message>(
     let create = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     let api = &create_topics::API;
     let response = move |metadata: &MetadataCache, _: Result<CreateTopicsResponse, _>| {
-        to.respond(&respond(metadata))
+        HandlerOutcome::Respond(to.respond(&respond(metadata)))
     };
     let mut outcome = call(request, api, CREATE_TOPICS_VERSION, &create, response);
     if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
@@ -144,7 +144,7 @@ pub fn create_on_first_use<R: Message>(
 pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> HandlerOutcome {
     let to = request.response_target();
     let respond = move |_: &MetadataCache, result: Result<CreateTopicsResponse, MetadataError>| {
-        to.respond(&result.unwrap_or_default())
+        HandlerOutcome::Respond(to.respond(&result.unwrap_or_default()))
     };
     let mut outcome = call(request, &create_topics::API, CREATE_TOPICS_VERSION, &create, respond);
     if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {

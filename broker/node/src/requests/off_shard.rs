@@ -40,6 +40,11 @@ impl ResponseJobs {
         self.start_next(cx);
     }
 
+    /// Whether a response has yet to be built.
+    pub fn is_busy(&self) -> bool {
+        self.running.is_some()
+    }
+
     /// Drops the waiting job of a connection that has ended, unless the audit needs it.
     pub fn disconnected(&mut self, conn: ConnId) {
         self.waiting.retain(|(to, _, job)| to.conn != conn || job.is_audited);

@@ -83,6 +83,7 @@ impl Shutdown {
         let deadline = *self.waits_until.get_or_insert(cx.reactor.now() + STOP_WAIT_MAX);
         let unsent = cx.shared.answering.load(Ordering::Acquire) > 0
             || components.publisher.is_applying()
+            || components.response_jobs.is_busy()
             || cx.outbox.messages_held() > 0
             || clients
                 .connections()
