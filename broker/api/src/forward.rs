@@ -60,7 +60,7 @@ pub(crate) fn handle_decoded(
                       result: Result<Vec<u8>, ForwardFailure>| {
         match result.map_err(explain) {
             Ok(response) => {
-                // The refused entries and the audit lines come from the request.
+                // The request counts too, because the audit goes through all of its entries.
                 let bytes = sent.bytes + response.len();
                 HandlerOutcome::respond_by_size(bytes, move || {
                     let parsed = header::parse_response(to.api, to.version, &response);

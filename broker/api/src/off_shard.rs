@@ -1,6 +1,7 @@
-//! Responses that take long: those that list thousands of entries of the metadata, and those of the
-//! controller to thousands of changes. A helper thread builds them, so that the shard's records do
-//! not wait. It reads the metadata as it was when the request was handled.
+//! A helper thread builds the responses that take long, so that the shard's records do not wait.
+//!
+//! One kind lists thousands of entries of the metadata, as it was when the request was handled. The
+//! other kind passes on the controller's results for thousands of changes.
 
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
@@ -27,7 +28,7 @@ impl From<BuiltResponse> for EncodedResponse<Slice> {
 
 /// Builds a response on any thread.
 pub struct ResponseJob {
-    /// The response's estimated size.
+    /// The response's estimated size. For a forwarded request, it includes the request.
     pub(crate) response_bytes: usize,
     /// Whether the job writes audit lines, so that it has to run even if its client has left.
     pub is_audited: bool,

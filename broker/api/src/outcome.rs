@@ -206,8 +206,8 @@ impl From<BadRequest> for HandlerOutcome {
 }
 
 impl HandlerOutcome {
-    /// Replies with what `build` returns. That runs [off the shard](crate::off_shard) if it has to
-    /// go through many `bytes`.
+    /// Replies with what `build` returns. `bytes` is how much `build` reads and writes. If that is
+    /// a lot, `build` runs [off the shard](crate::off_shard).
     pub(crate) fn respond_by_size(
         bytes: usize,
         build: impl FnOnce() -> EncodedResponse<Slice> + Send + 'static,

@@ -72,6 +72,7 @@ impl TurnTask {
             // A plain offset takes far less. But a request that crosses shards waits for three
             // turns of its connection's shard, and a flood of commits would make each of them long.
             TurnTask::CoordinatorDecisions => 16_000,
+            // A topic has about 40 settings to look up, and those often miss the CPU's cache.
             TurnTask::Reconfigurations => 32_000,
             TurnTask::CoordinatorTimers => TURN_NANOS / 2,
         }

@@ -22,7 +22,7 @@ pub struct DeltaQueue {
     shards: usize,
     /// The number of shards that have not applied the delta in flight yet. 0 if none is in flight.
     shards_behind: usize,
-    /// The delta in flight.
+    /// The delta that the shards are applying. Its old image then goes to `replaced`.
     in_flight: Option<Arc<MetadataDelta>>,
     /// The replaced images that are still in use, for example by a request that waits.
     replaced: Vec<Arc<MetadataImage>>,

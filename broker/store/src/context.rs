@@ -98,7 +98,7 @@ impl<'a, M: StoreMessage> Context<'a, M> {
         self.reactor.blocking_on_disk(self.dirs.open[dir].disk, queue, job);
     }
 
-    /// Runs a `job` that needs no log directory, on helper threads that serve none.
+    /// Runs a `job` that needs no log directory on a helper thread. No disk can hold it up.
     pub fn spawn_unordered(&mut self, job: impl FnOnce() -> StoreJob + Send + 'static) {
         self.reactor.blocking_unordered(Box::new(|| CompletedJob(job()).into()));
     }

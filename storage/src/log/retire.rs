@@ -52,8 +52,8 @@ impl<M: ChunkAllocator> Log<M> {
     /// The files that were renamed to `.deleted` since the last call, relative to the data
     /// directory. The caller removes them after `file.delete.delay.ms`; some may not exist.
     pub fn take_deleted_files(&mut self) -> Vec<PathBuf> {
-        // Without these files, epochs from before the first segment would make the next start
-        // believe that the log begins in a remote store. So they wait for the epochs' file.
+        // Until `leader-epoch-checkpoint` is rewritten, it lists offsets of the deleted segments.
+        // If their files were gone too, the next start would take them for remote or lost ones.
         let RecoveryCheckpoints { epochs_trimmed, epochs_in_flight, .. } = self.checkpoints;
         if (epochs_trimmed || epochs_in_flight) && self.failure.is_none() {
             return Vec::new();
@@ -69,7 +69,8 @@ impl<M: ChunkAllocator> Log<M> {
         }
         let base = self.segments[0].base_offset;
         let paths = RENAMED.map(|suffix| file_name(base, suffix)).into();
-        // A crash must not lose the next segment's name too. That of a closed segment is durable.
+        // After a crash the log begins with the next segment, so that file's name must be durable
+        // first. A closed segment's name already is.
         let next = self.segments[1].writer.as_ref();
         let ordered =
             next.is_some_and(|next| !next.is_dir_entry_synced || next.state == FileState::Opening);

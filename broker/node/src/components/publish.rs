@@ -78,6 +78,8 @@ impl MetadataPublisher {
         if !names.is_empty() {
             coordinators.topics_deleted(cx, &names);
         }
+        // The settings come before the roles, or a smaller ISR would acknowledge writes by the old
+        // `min.insync.replicas`.
         self.refresh_partitions(cx, delta);
         for (topic, indexes) in delta.changed_topics() {
             add_topic(cx, topic, indexes);
@@ -112,7 +114,7 @@ impl MetadataPublisher {
     /// all topics, so those that can wait are spread over several turns.
     fn refresh_partitions(&mut self, cx: &mut Context<'_>, delta: &MetadataDelta) {
         let reconfigured = reconfigured_topics(cx, delta);
-        // A smaller ISR must not acknowledge writes by the old `min.insync.replicas`.
+        // These topics get their new roles in this turn, so their settings cannot wait.
         let changed = BTreeSet::from_iter(delta.changed_topics().map(|(topic, _)| topic.id));
         for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {
             if changed.contains(&topic.id) || needs_settings_at_once(delta, &topic.name) {

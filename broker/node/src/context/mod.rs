@@ -272,7 +272,7 @@ impl<'a> Context<'a> {
         self.reactor.blocking_on_disk(self.shared.dirs.open[dir].disk, queue, job);
     }
 
-    /// Runs a `job` that needs no log directory, on helper threads that serve none.
+    /// Runs a `job` that needs no log directory on a helper thread. No disk can hold it up.
     pub fn spawn_unordered(&mut self, job: impl FnOnce() -> JobCompletion + Send + 'static) {
         self.reactor.blocking_unordered(Box::new(|| ShardMessage::Completed(Box::new(job()))));
     }
