@@ -5,15 +5,12 @@
 
 use std::collections::HashSet;
 
-use memchr::memmem;
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{decode_varint, encode_varint};
-use prost_reflect::{
-    DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
-};
-use serde::{Serialize, Serializer};
+use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, Value};
 
-use super::{ProtobufSchema, decimals};
+use super::layout::Layouts;
+use super::{ProtobufSchema, decimals, decode};
 use crate::format::{Converter, InvalidInput, SchemaCodec, invalid};
 use crate::json;
 use crate::tree::Json;
@@ -22,10 +19,18 @@ impl SchemaCodec for ProtobufSchema {
     fn decoder(&self) -> Result<Converter<'_>, InvalidInput> {
         let file = self.linked_file()?;
         let has_decimals = decimals::is_known(&file);
+        let layouts = self.layouts.get_or_init(|| Layouts::new(file.parent_pool()));
         Ok(Box::new(move |mut data, out| {
             let kind = read_path(&file, &mut data)
                 .ok_or_else(|| invalid!("it names a message type that the schema lacks"))?;
-            decode(kind, has_decimals, data, out)
+            let start = out.len();
+            decode::to_json(layouts, layouts.of(&kind), data, out)?;
+            if has_decimals {
+                let mut tree = tree_of(&out.split_off(start))?;
+                decimals::convert(&mut tree, &kind, decimals::to_digits)?;
+                json::append(out, &tree)?;
+            }
+            Ok(())
         }))
     }
 
@@ -48,32 +53,6 @@ impl SchemaCodec for ProtobufSchema {
             if has_required { check_required(&Value::Message(message)) } else { Ok(()) }
         }))
     }
-}
-
-fn decode(
-    kind: MessageDescriptor,
-    has_decimals: bool,
-    data: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), InvalidInput> {
-    let message = DynamicMessage::decode(kind, data).map_err(|error| {
-        // The text begins with the path of every enclosing field, and ends with the cause.
-        InvalidInput::new(error.to_string().rsplit(": ").next().unwrap_or_default())
-    })?;
-    if let Some(field) = message.unknown_fields().next() {
-        return Err(invalid!("the schema has no field with the number {}", field.number()));
-    }
-    let start = out.len();
-    json::append(out, &MessageAsJson(&message))?;
-    let has_null = memmem::find(&out[start..], b"null").is_some();
-    if !has_null && !has_decimals {
-        return Ok(());
-    }
-    let mut tree = tree_of(&out.split_off(start))?;
-    let kind = message.descriptor();
-    restore_floats(&mut tree, &Value::Message(message));
-    decimals::convert(&mut tree, &kind, decimals::to_digits)?;
-    Ok(json::append(out, &tree)?)
 }
 
 fn parse(
@@ -176,46 +155,5 @@ fn check_required(value: &Value) -> Result<(), InvalidInput> {
         Value::List(items) => items.iter().try_for_each(check_required),
         Value::Map(map) => map.values().try_for_each(check_required),
         _ => Ok(()),
-    }
-}
-
-/// The library writes `null` for a `FloatValue` or a `DoubleValue` that is infinite or NaN.
-fn restore_floats(json: &mut Json, value: &Value) {
-    match (json, value) {
-        (Json::Object(object), Value::Message(message)) => {
-            for (field, value) in message.fields() {
-                object.entry(field.name().into()).and_modify(|it| restore_floats(it, value));
-            }
-        }
-        (Json::Object(object), Value::Map(map)) => {
-            for (key, value) in map {
-                let key = Value::from(key.clone());
-                let name = key.as_str().map_or_else(|| key.to_string(), String::from);
-                object.entry(name).and_modify(|it| restore_floats(it, value));
-            }
-        }
-        (Json::Array(items), Value::List(values)) => {
-            items.iter_mut().zip(values).for_each(|(item, value)| restore_floats(item, value));
-        }
-        (json, Value::Message(wrapper)) => {
-            let number = |it: &Value| it.as_f64().or(it.as_f32().map(f64::from));
-            let number = wrapper.fields().find_map(|(_, it)| number(it));
-            if let Some(number) = number.filter(|it| !it.is_finite()) {
-                *json = Json::Text(number.to_string().replace("inf", "Infinity"));
-            }
-        }
-        _ => {}
-    }
-}
-
-struct MessageAsJson<'a>(&'a DynamicMessage);
-
-impl Serialize for MessageAsJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let options = SerializeOptions::new()
-            .use_proto_field_name(true)
-            .stringify_64_bit_integers(false)
-            .skip_default_fields(false);
-        self.0.serialize_with_options(serializer, &options)
     }
 }

@@ -13,7 +13,9 @@ mod built_in;
 mod compatibility;
 mod data;
 mod decimals;
+mod decode;
 mod file;
+mod layout;
 mod link;
 mod options;
 mod print;
@@ -31,6 +33,7 @@ use prost_reflect::prost_types::FileDescriptorProto;
 use ringlog_registry::{ResolvedSchema, SchemaMeaning, SchemaText, SchemaTexts};
 
 use self::file::{MAIN_FILE, ProtoFile};
+use self::layout::Layouts;
 use self::options::FileOptionTable;
 use self::print::PrintStyle;
 use crate::format::{Incompatibility, InvalidInput, ParsedSchema, invalid};
@@ -42,13 +45,14 @@ pub(crate) struct ProtobufSchema {
     /// The first type name that leads nowhere.
     undefined: Option<String>,
     pool: OnceCell<Result<DescriptorPool, InvalidInput>>,
+    layouts: OnceCell<Layouts>,
 }
 
 impl ParsedSchema for ProtobufSchema {
     fn parse(schema: &ResolvedSchema) -> Result<Self, InvalidInput> {
         let mut files = file::load(schema)?;
         let undefined = types::resolve(&mut files);
-        Ok(ProtobufSchema { files, undefined, pool: OnceCell::new() })
+        Ok(ProtobufSchema { files, undefined, pool: OnceCell::new(), layouts: OnceCell::new() })
     }
 
     fn texts(&self) -> Result<SchemaTexts, InvalidInput> {

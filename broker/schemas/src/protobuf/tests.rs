@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use prost_reflect::prost::encoding::{WireType, encode_key, encode_varint};
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
 use ringlog_registry::SchemaFormat;
 use ringlog_simulation::seeds;
+use serde_json::Value;
 
 use super::*;
 use crate::format::SchemaCodec;
@@ -267,7 +270,7 @@ fn nested(head: &[u8]) -> Vec<u8> {
 
 fn delimited(head: &[u8], body: &[u8]) -> Vec<u8> {
     let mut data = head.to_vec();
-    prost_reflect::prost::encoding::encode_varint(body.len() as u64, &mut data);
+    encode_varint(body.len() as u64, &mut data);
     [&data, body].concat()
 }
 
@@ -282,7 +285,91 @@ fn wrong_data_is_refused() {
     refuses(schema.encode(r#"{"all": ["x"]}"#, Some("Prices.List")), "not a decimal");
     refuses(schema.decode(&[2, 8]), "a message type that the schema lacks");
     refuses(schema.decode(b"\0\x20\x01"), "no field with the number 4");
-    refuses(schema.decode(&delimited(b"\x02\x04\x0a", &nested(b"\x0a"))), "recursion limit");
+    refuses(schema.decode(b"\0\x0a\0"), "the field is_paid has another type");
+    refuses(schema.decode(b"\x02\x04\x0a\x05\x0a"), "buffer underflow");
+    refuses(schema.decode(&delimited(b"\x02\x04\x0a", &nested(b"\x0a"))), "more than 64 deep");
     let anys = nested(b"\x0a\x27type.googleapis.com/google.protobuf.Any\x12");
     refuses(schema.decode(&delimited(b"\x02\x04\x12", &anys)), "nested more than 64 deep");
+}
+
+const EVERY_KIND: &str = "import 'google/protobuf/duration.proto';
+    import 'google/protobuf/wrappers.proto';
+    message M {
+        LABEL bool a = 1; LABEL int32 b = 2; LABEL int64 c = 3; LABEL uint32 d = 4;
+        LABEL uint64 e = 5; LABEL sint32 f = 6; LABEL sint64 g = 7; LABEL fixed32 h = 8;
+        LABEL fixed64 i = 9; LABEL sfixed32 j = 10; LABEL sfixed64 k = 11; LABEL float l = 12;
+        LABEL double m = 13; LABEL string n = 14; LABEL bytes o = 15; LABEL E p = 16;
+        LABEL M q = 17; LABEL google.protobuf.Int64Value r = 18;
+        LABEL google.protobuf.Duration s = 19;
+        map<string, M> t = 20; map<sint32, E> u = 21; map<bool, bytes> v = 22;
+        oneof w { int32 w1 = 23; M w2 = 24; string w3 = 25; }
+        oneof x { bool x1 = 26; E x2 = 27; }
+        enum E { ZERO = 0; ONE = 1; }";
+const ONLY_PROTO2: &str = "LABEL group Group = 28 { LABEL M inner = 1; } extensions 40 to 50; }
+    extend M { LABEL sint32 extra = 41;";
+
+/// Valid data in which the fields come in any order and any number of times.
+fn random_data(random: &mut fastrand::Rng, kind: &MessageDescriptor, depth: u32) -> Vec<u8> {
+    let fields = kind.fields().map(|it| (it.number(), it.kind(), it.is_list(), it.is_group()));
+    let extensions = kind.extensions().map(|it| (it.number(), it.kind(), it.is_list(), false));
+    let fields = Vec::from_iter(fields.chain(extensions));
+    let mut data = Vec::new();
+    if kind.name() == "Duration" {
+        return vec![8, random.u8(..100)];
+    }
+    for _ in 0..random.usize(..=40 >> depth) {
+        let (number, kind, is_list, is_group) = random.choice(&fields).unwrap().clone();
+        let mut value = Vec::new();
+        match (&kind, kind.wire_type()) {
+            (Kind::Message(inner), _) => value = random_data(random, inner, depth + 2),
+            (_, WireType::Varint) => encode_varint(random.u64(..) >> random.u32(..64), &mut value),
+            (_, WireType::ThirtyTwoBit) => value.extend(random.u32(..).to_le_bytes()),
+            (_, WireType::SixtyFourBit) => value.extend(random.u64(..).to_le_bytes()),
+            _ => value.extend(random.choice(["", "a", "é\"\n"]).unwrap().bytes()),
+        }
+        let is_number = kind.wire_type() != WireType::LengthDelimited;
+        if is_group {
+            encode_key(number, WireType::StartGroup, &mut data);
+            data.extend(value);
+            encode_key(number, WireType::EndGroup, &mut data);
+        } else if is_number && (!is_list || random.bool()) {
+            encode_key(number, kind.wire_type(), &mut data);
+            data.extend(value);
+        } else {
+            encode_key(number, WireType::LengthDelimited, &mut data);
+            data = delimited(&data, &value.repeat(if is_number { 3 } else { 1 }));
+        }
+    }
+    data
+}
+
+#[test]
+fn over_many_seeds_data_is_decoded_as_by_the_library() {
+    let forms = [(3, ""), (3, "optional"), (3, "repeated"), (2, "optional"), (2, "repeated")];
+    let schemas = forms.map(|(version, label)| {
+        let rest = if version == 2 { ONLY_PROTO2 } else { "" };
+        let text = format!("syntax = 'proto{version}'; {EVERY_KIND} {rest} }}");
+        parse(&text.replace("LABEL", label), &[]).unwrap()
+    });
+    seeds::run(seeds::chosen(100), |seed| {
+        let mut random = fastrand::Rng::with_seed(seed);
+        for schema in &schemas {
+            let kind = schema.pool().unwrap().get_message_by_name("M").unwrap();
+            let data = random_data(&mut random, &kind, 0);
+            let mut expected = serde_json::Serializer::new(Vec::new());
+            let message = DynamicMessage::decode(kind, &data[..]).unwrap();
+            message.serialize_with_options(&mut expected, &decode::LIBRARY_OPTIONS).unwrap();
+            let expected: Value = serde_json::from_slice(&expected.into_inner()).unwrap();
+            let mut payload = [&[0], &data[..]].concat();
+            let found: Value = serde_json::from_str(&schema.decode(&payload).unwrap()).unwrap();
+            assert_eq!(found, expected, "seed {seed}");
+
+            // Damaged data gives an error or valid JSON.
+            let position = random.usize(..payload.len());
+            payload[position] = random.u8(..);
+            if let Ok(json) = schema.decode(&payload) {
+                serde_json::from_str::<Value>(&json).unwrap();
+            }
+        }
+    });
 }

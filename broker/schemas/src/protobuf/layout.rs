@@ -1,0 +1,125 @@
+//! The message types of a schema as plain tables for the decoder. The library's descriptors count
+//! references at each step, which takes longer than decoding a field.
+
+use std::collections::HashMap;
+
+use prost_reflect::prost::encoding::WireType;
+use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
+
+/// The package of the types that have a form of their own in JSON.
+const WELL_KNOWN_PACKAGE: &str = "google.protobuf";
+
+/// All message types of a schema and its imports.
+pub(super) struct Layouts {
+    pub messages: Vec<MessageLayout>,
+    index_by_name: HashMap<String, usize>,
+}
+
+pub(super) struct MessageLayout {
+    pub descriptor: MessageDescriptor,
+    pub form: JsonForm,
+    /// The fields and the extensions, in the order of their numbers.
+    pub fields: Vec<FieldLayout>,
+    /// How many `oneof`s have several fields.
+    pub oneof_count: usize,
+}
+
+/// How a message looks in JSON.
+pub(super) enum JsonForm {
+    Object,
+    /// The value of its only field, as with `google.protobuf.Int32Value`.
+    Wrapper,
+    /// A form that the library knows, such as that of `google.protobuf.Timestamp`.
+    WellKnown,
+}
+
+pub(super) struct FieldLayout {
+    pub number: u32,
+    /// The name in JSON.
+    pub name: String,
+    pub kind: Kind,
+    /// The index of the field's type in [`Layouts::messages`], if that is a message type.
+    pub message: Option<usize>,
+    /// The wire type of one value.
+    pub wire_type: WireType,
+    pub cardinality: Cardinality,
+    /// Whether the JSON has the field's default if the data lacks the field.
+    pub shows_default: bool,
+    /// Which of the message's `oneof`s with several fields it belongs to.
+    pub oneof: Option<usize>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cardinality {
+    Single,
+    List,
+    Map,
+}
+
+impl Layouts {
+    pub fn new(pool: &DescriptorPool) -> Layouts {
+        let names = pool.all_messages().map(|message| message.full_name().to_string());
+        let index_by_name = names.zip(0..).collect();
+        let messages = pool.all_messages().map(|message| layout(message, &index_by_name)).collect();
+        Layouts { messages, index_by_name }
+    }
+
+    /// The layout of a type from the same pool.
+    pub fn of(&self, message: &MessageDescriptor) -> &MessageLayout {
+        &self.messages[self.index_by_name[message.full_name()]]
+    }
+}
+
+fn layout(descriptor: MessageDescriptor, index_by_name: &HashMap<String, usize>) -> MessageLayout {
+    // The library's fields and extensions have the same methods, but no common trait.
+    macro_rules! field_layout {
+        ($field:ident, $name:expr) => {
+            FieldLayout {
+                number: $field.number(),
+                name: $name.to_string(),
+                kind: $field.kind(),
+                message: $field.kind().as_message().map(|kind| index_by_name[kind.full_name()]),
+                wire_type: if $field.is_group() {
+                    WireType::StartGroup
+                } else {
+                    $field.kind().wire_type()
+                },
+                cardinality: if $field.is_map() {
+                    Cardinality::Map
+                } else if $field.is_list() {
+                    Cardinality::List
+                } else {
+                    Cardinality::Single
+                },
+                shows_default: false,
+                oneof: None,
+            }
+        };
+    }
+    let oneofs = Vec::from_iter(descriptor.oneofs().filter(|oneof| oneof.fields().len() > 1));
+    let mut fields = Vec::new();
+    for field in descriptor.fields() {
+        let own = field.containing_oneof();
+        fields.push(FieldLayout {
+            shows_default: !field.supports_presence(),
+            oneof: own.and_then(|own| oneofs.iter().position(|oneof| *oneof == own)),
+            ..field_layout!(field, field.name())
+        });
+    }
+    for extension in descriptor.extensions() {
+        fields.push(field_layout!(extension, extension.json_name()));
+    }
+    fields.sort_by_key(|field| field.number);
+    let form = json_form(&descriptor, &fields);
+    MessageLayout { descriptor, form, fields, oneof_count: oneofs.len() }
+}
+
+fn json_form(descriptor: &MessageDescriptor, fields: &[FieldLayout]) -> JsonForm {
+    if descriptor.package_name() != WELL_KNOWN_PACKAGE {
+        return JsonForm::Object;
+    }
+    match fields {
+        [only] if only.name == "value" && only.message.is_none() => JsonForm::Wrapper,
+        _ => JsonForm::WellKnown,
+    }
+}
