@@ -101,12 +101,12 @@ pub(crate) enum DiskOpPurpose {
     Sync { mark: crate::tail::BatchPosition },
     SealTruncate,
     SealSync,
-    SealFile,
+    SealFiles,
     SealClose,
-    CheckpointFile,
+    CheckpointFiles,
     Epochs,
     Remove,
-    Retire,
+    Retire { count: usize },
 }
 
 /// A disk operation that was issued and has not completed yet.
@@ -164,12 +164,16 @@ struct RecoveryCheckpoints {
     gaps: std::ops::Range<i64>,
     /// Offsets of producer snapshots that are not segment bases, oldest first.
     mid_snapshots: VecDeque<i64>,
+    /// The offset of the last checkpoint, if it has failed. Its snapshot may exist all the same.
+    failed_at: Option<i64>,
     /// The leader epochs have changed since their file was last written.
     epochs_dirty: bool,
     /// The file still lists epochs from before the first segment; see `Log::trim_epochs`.
     epochs_trimmed: bool,
     /// Whether `leader-epoch-checkpoint` is being written.
     epochs_in_flight: bool,
+    /// Whether its last write has failed. [`Log::checkpoint`] then repeats that write.
+    epochs_failed: bool,
 }
 
 impl RecoveryCheckpoints {
@@ -220,6 +224,11 @@ impl<M: ChunkAllocator> Log<M> {
     /// passed the gap. If that checkpoint fails, the owner has to call [`Log::checkpoint`] again.
     pub fn awaits_checkpoint(&self) -> bool {
         self.checkpoints.recovery_point < self.checkpoints.gaps.end
+    }
+
+    /// Whether [`Log::checkpoint`] must be called again soon, after an op has failed.
+    pub fn needs_retry(&self) -> bool {
+        self.awaits_checkpoint() || self.checkpoints.epochs_failed
     }
 
     /// The offset below which no scan is needed after an unclean stop. It is the log's value in

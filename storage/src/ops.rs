@@ -146,27 +146,31 @@ pub enum DiskOpKind<W> {
     },
     /// Close the file's handle.
     Close,
-    /// Put a small file in place, atomically and durably: temporary file, fsync, rename, fsync of
-    /// the directory.
-    Replace {
-        /// The file.
-        path: PathBuf,
-        /// All of its content.
-        bytes: Vec<u8>,
-    },
-    /// Remove a file. A file that is not there is success.
-    Remove {
-        /// The file.
-        path: PathBuf,
-    },
-    /// Rename each of a closed segment's files to its [`deleted_name`], one after the other, and
-    /// flush the directory. A missing file counts as success.
-    Retire {
-        /// The files, in the order in which they are renamed.
-        paths: Vec<PathBuf>,
-        /// Whether the directory's other entries must be durable before the first rename.
-        ordered: bool,
-    },
+    /// Carry out these steps one after the other, and stop at the first error. They may be repeated
+    /// from the start.
+    Files(Vec<FileStep>),
+}
+
+impl<W> DiskOpKind<W> {
+    /// Whether the op takes segments away, so that their files need not stay open for reading.
+    pub fn deletes_segments(&self) -> bool {
+        let is_deletion = |step: &FileStep| matches!(step, FileStep::MarkDeleted(_));
+        matches!(self, DiskOpKind::Files(steps) if steps.iter().any(is_deletion))
+    }
+}
+
+/// A change to the files in a partition's directory. After a power loss, any of the changes since
+/// the last [`FileStep::SyncDir`] may be undone.
+#[derive(Debug)]
+pub enum FileStep {
+    /// Put a small file with this content in place atomically: temporary file, fsync, rename.
+    Replace(PathBuf, Vec<u8>),
+    /// Remove a file, if it is there.
+    Remove(PathBuf),
+    /// Give a file its [`deleted_name`], if it is there.
+    MarkDeleted(PathBuf),
+    /// Make the directory's entries durable.
+    SyncDir,
 }
 
 /// The name under which a file of a deleted segment waits for its removal, as in Kafka.

@@ -22,6 +22,9 @@ use crate::transaction::{AbortedTxn, encode_index};
 pub(crate) const SEGMENT_SUFFIXES: [&str; 5] =
     ["index", "timeindex", "txnindex", "snapshot", "log"];
 
+/// The suffixes of the indexes that recovery can rebuild from the segment alone.
+pub(crate) const REBUILDABLE_SUFFIXES: [&str; 2] = ["index", "timeindex"];
+
 /// The file names of one segment, as Kafka names them.
 pub(crate) fn file_name(base_offset: i64, suffix: &str) -> PathBuf {
     PathBuf::from(format!("{base_offset:020}.{suffix}"))
@@ -235,11 +238,13 @@ pub(crate) struct CheckpointState {
     pub at: BatchPosition,
     /// The producer snapshot at the checkpoint's offset, until its write is issued.
     pub snapshot: Option<SnapshotTicket>,
-    /// How many files are being written (first the indexes, then the snapshot). It is `None` until
-    /// the data is flushed.
-    pub files: Option<usize>,
-    /// Whether one of the files could not be written. The recovery point then does not move.
-    pub is_given_up: bool,
+}
+
+impl CheckpointState {
+    /// Whether the write of its indexes and its snapshot has not been issued yet.
+    pub fn is_waiting(&self) -> bool {
+        self.snapshot.is_some()
+    }
 }
 
 /// The state of sealing a rolled segment: truncating, flushing, indexing and closing it.
@@ -257,9 +262,8 @@ pub(crate) enum SealStep {
     Truncated,
     Syncing,
     Synced,
-    /// This many files are being written (first the indexes, then the snapshot).
-    Files(usize),
-    Indexed,
+    /// The indexes and the snapshot are being written.
+    Filing,
     Filed,
     Closing,
 }

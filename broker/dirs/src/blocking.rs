@@ -2,11 +2,11 @@
 //! closes and removes logs on helper threads, never on a shard's thread.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use ringlog_partition::datadir::{FileOperation, SPARE};
 use ringlog_shard::fs::DataDir;
-use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind, deleted_name};
+use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind, FileStep, deleted_name};
 
 /// The data directory, as an implementation of the storage crate's `Disk` trait.
 #[derive(Clone, Debug)]
@@ -113,19 +113,30 @@ impl Disk for BlockingDisk {
     }
 }
 
-/// Renames files of `dir` to `.deleted`, as [`ringlog_storage::DiskOpKind::Retire`] asks. A file is
-/// removed at once if the disk is too full for its new name.
-pub fn mark_deleted(data: &DataDir, dir: &Path, names: &[PathBuf]) -> io::Result<()> {
-    for path in names.iter().map(|name| dir.join(name)) {
-        if let Err(error) = data.rename(&path, deleted_name(&path)) {
-            match disk_error(&error).kind {
-                DiskErrorKind::NotFound => {}
-                DiskErrorKind::NoSpace => data.remove(&path)?,
-                _ => return Err(error),
+/// Carries out one step of [`ringlog_storage::DiskOpKind::Files`] in the partition directory `dir`.
+///
+/// # Errors
+/// Any I/O error of the step.
+pub fn run_file_step(data: &DataDir, dir: &Path, step: &FileStep) -> io::Result<()> {
+    let removed = match step {
+        FileStep::Replace(name, bytes) => return data.replace_unsynced(dir.join(name), bytes),
+        FileStep::SyncDir => return data.sync_dir(dir),
+        FileStep::Remove(name) => data.remove(dir.join(name)),
+        FileStep::MarkDeleted(name) => {
+            let path = dir.join(name);
+            match data.rename(&path, deleted_name(&path)) {
+                // The disk is too full for the new name.
+                Err(error) if disk_error(&error).kind == DiskErrorKind::NoSpace => {
+                    data.remove(path)
+                }
+                renamed => renamed,
             }
         }
+    };
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
-    data.sync_dir(dir)
 }
 
 /// Runs one step on the data directory and makes it durable.

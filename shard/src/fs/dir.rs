@@ -263,6 +263,13 @@ impl DataDir {
     /// Replaces a file atomically and durably. After a crash the file has either the old content or
     /// the new content.
     pub fn replace(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
+        self.replace_unsynced(&path, bytes)?;
+        sync_dir(self.path(path).parent().unwrap_or(&self.0))
+    }
+
+    /// Like [`DataDir::replace`], but a power loss can bring the old content back until the file's
+    /// directory is flushed.
+    pub fn replace_unsynced(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
         let path = self.path(path);
         let mut replacement = path.clone().into_os_string();
         replacement.push(REPLACEMENT_SUFFIX);
@@ -276,7 +283,7 @@ impl DataDir {
             let _ = remove_file(&replacement);
             return Err(error);
         }
-        sync_dir(path.parent().unwrap_or(&self.0))
+        Ok(())
     }
 
     /// Like [`DataDir::replace`], but also works on a volume without free inodes if the file's

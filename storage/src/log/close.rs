@@ -35,6 +35,7 @@ impl<M: ChunkAllocator> Log<M> {
             disk.replace(&path, &self.producers.encode_snapshot())?;
         }
         disk.replace(&self.dir.join(EPOCHS_NAME), self.epochs.render().as_bytes())?;
+        self.remove_failed_snapshot(self.end);
         self.checkpoints.mid_snapshots.retain(|&offset| offset != self.end);
         while let Some(offset) = self.checkpoints.mid_snapshots.pop_front() {
             self.remove_snapshot(offset);

@@ -77,7 +77,7 @@ impl<M: ChunkAllocator> Log<M> {
             segment.writer.is_some() || self.pending.iter().any(|op| op.file == segment.file)
         };
         // Expired segments are deleted first, or back-to-back rounds would keep them forever.
-        if dirty.is_empty() || self.may_retire() || self.segments.range(..end).any(is_busy) {
+        if dirty.is_empty() || self.is_retiring() || self.segments.range(..end).any(is_busy) {
             return None;
         }
         // As in Kafka, a partly cleaned segment counts on both sides.

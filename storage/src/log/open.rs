@@ -22,6 +22,7 @@ use ringlog_wire::Uuid;
 use super::look_back::LookBack;
 use super::recover::{RecoveryAttempt, RecoveryOutcome};
 use super::recover_swap::recover_swaps;
+use super::retire::trim_epochs_file;
 pub use super::scan::TruncationReason;
 use super::{EPOCHS_NAME, FileRemovals, Log, RecoveryCheckpoints};
 use crate::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
@@ -348,6 +349,10 @@ impl<M: ChunkAllocator> Log<M> {
     ) -> Result<(Log<M>, RecoveryReport), OpenError> {
         config.assert_valid();
         let listing = list_or_create(disk, &dir, topic_id)?;
+        // A tiered log trims its epochs before it retires segments, and keeps those of its bucket.
+        if config.tiering.is_none() {
+            at(&dir.join(EPOCHS_NAME), trim_epochs_file(disk, &dir, &listing))?;
+        }
         // Remove deleted files first, because recovery may need their space.
         for name in listing.strays.iter().filter(|name| name.ends_with(".deleted")) {
             let path = dir.join(name);

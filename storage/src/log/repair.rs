@@ -243,6 +243,7 @@ impl<M: ChunkAllocator> Log<M> {
         }
         let is_busy = self.segments[index].writer.is_some()
             || self.pending.iter().any(|op| op.file == check.file)
+            || self.has_retirement_in_flight()
             || self.cleaning.is_running
             || self.failure.is_some();
         self.cleaning.is_running |= !is_busy;

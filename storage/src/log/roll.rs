@@ -83,9 +83,7 @@ impl<M: ChunkAllocator> Log<M> {
         segment.indexes_mut().close();
         let writer = segment.writer.as_mut().expect("the active segment has a writer");
         // Sealing sets a later recovery point, so a checkpoint without files yet is dropped.
-        if writer.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.files.is_none()) {
-            writer.checkpoint = None;
-        }
+        writer.checkpoint.take_if(|checkpoint| checkpoint.is_waiting());
         writer.due.write = segment.size;
         writer.seal = Some(SealState { next_base, snapshot, step: SealStep::Draining });
         self.segments.push_back(Segment::empty(file, next_base, index_bytes));

@@ -6,8 +6,8 @@
 //! that cannot be written does not fail the log. It is abandoned, and the next checkpoint retries.
 
 use super::{DiskOpPurpose, FailedOperation, Log, LogFailure, PendingDiskOp};
-use crate::ops::{ChunkAllocator, DiskError, DiskErrorKind, DiskOpCompletion, FileId};
-use crate::segment::{CheckpointState, FileState, SealStep, SegmentWriter};
+use crate::ops::{ChunkAllocator, DiskError, DiskOpCompletion, FileId};
+use crate::segment::{FileState, SealStep, SegmentWriter};
 
 impl<M: ChunkAllocator> Log<M> {
     /// Handles the completion of an op from [`Log::take_ops`]. Call `take_ops` again afterwards.
@@ -31,8 +31,8 @@ impl<M: ChunkAllocator> Log<M> {
         let index = self.segment_index(file).expect("an op's segment is still there");
         match done.result {
             Err(_) if self.gives_up(index, purpose) => {}
-            Err(error) if !is_harmless(purpose, error) => self.fail(index, purpose, error),
-            _ => self.succeeded(index, id, purpose),
+            Err(error) => self.fail(index, purpose, error),
+            Ok(()) => self.succeeded(index, id, purpose),
         }
     }
 
@@ -78,52 +78,35 @@ impl<M: ChunkAllocator> Log<M> {
                 writer.is_dir_entry_synced = true;
                 self.set_seal_step(index, SealStep::Synced);
             }
-            DiskOpPurpose::SealFile => self.sealed_file(index),
+            DiskOpPurpose::SealFiles => self.seal_files_written(index),
             DiskOpPurpose::SealClose => {
                 self.segments[index].writer = None;
                 let file = self.segments[index].file;
                 self.keep_index(file);
                 self.keep_aborted(file);
             }
-            DiskOpPurpose::CheckpointFile => self.checkpointed_file(index),
+            DiskOpPurpose::CheckpointFiles => self.checkpoint_files_written(index),
             DiskOpPurpose::Epochs => self.checkpoints.epochs_in_flight = false,
             DiskOpPurpose::Remove => {}
-            DiskOpPurpose::Retire => self.retired(index),
+            DiskOpPurpose::Retire { count } => self.retired(index, count),
         }
         self.settle_offsets();
     }
 
-    fn sealed_file(&mut self, index: usize) {
+    fn seal_files_written(&mut self, index: usize) {
         let seal = self.writer_mut(index).seal.as_mut().expect("the segment is being sealed");
-        let SealStep::Files(left) = &mut seal.step else { panic!("files were on their way") };
-        *left -= 1;
-        if *left > 0 {
-            return;
-        }
-        if seal.snapshot.is_some() {
-            seal.step = SealStep::Indexed;
-        } else {
-            seal.step = SealStep::Filed;
-            let next_base = seal.next_base;
-            self.checkpoints.recovery_point = self.checkpoints.recovery_point.max(next_base);
-            self.segments[index + 1].has_snapshot = true;
-        }
+        seal.step = SealStep::Filed;
+        let next_base = seal.next_base;
+        self.checkpoints.recovery_point = self.checkpoints.recovery_point.max(next_base);
+        self.segments[index + 1].has_snapshot = true;
     }
 
-    fn checkpointed_file(&mut self, index: usize) {
-        let writer = self.writer_mut(index);
-        let checkpoint = writer.checkpoint.as_mut().expect("a recovery point is being made");
-        let left = checkpoint.files.as_mut().expect("files were on their way");
-        *left -= 1;
-        if *left == 0 && checkpoint.is_given_up {
-            writer.checkpoint = None;
-            writer.checkpointed = 0;
-        } else if *left == 0 && checkpoint.snapshot.is_none() {
-            let offset = checkpoint.at.offset;
-            writer.checkpoint = None;
-            self.checkpoints.recovery_point = self.checkpoints.recovery_point.max(offset);
-            self.keep_snapshot(offset);
-        }
+    fn checkpoint_files_written(&mut self, index: usize) {
+        let checkpoint = self.writer_mut(index).checkpoint.take();
+        let offset = checkpoint.expect("a recovery point is being made").at.offset;
+        self.checkpoints.recovery_point = self.checkpoints.recovery_point.max(offset);
+        self.keep_snapshot(offset);
+        self.remove_failed_snapshot(offset);
     }
 
     /// Abandons the checkpoint that a failed op belonged to, and returns whether the failure is
@@ -132,10 +115,12 @@ impl<M: ChunkAllocator> Log<M> {
         let first_open = self.first_open();
         let mut writers = self.segments.range(first_open..).filter_map(|it| it.writer.as_ref());
         match purpose {
-            DiskOpPurpose::CheckpointFile => {
-                let checkpoint = self.writer_mut(index).checkpoint.as_mut();
-                checkpoint.expect("a recovery point is being made").is_given_up = true;
-                self.checkpointed_file(index);
+            DiskOpPurpose::CheckpointFiles => {
+                let writer = self.writer_mut(index);
+                let offset = writer.checkpoint.take().expect("it was being written").at.offset;
+                writer.checkpointed = 0;
+                self.remove_failed_snapshot(offset);
+                self.checkpoints.failed_at = Some(offset);
                 true
             }
             // A tiered log must not retire deleted segments before their epochs have left the file.
@@ -143,11 +128,11 @@ impl<M: ChunkAllocator> Log<M> {
             DiskOpPurpose::Epochs if writers.all(|writer| writer.seal.is_none()) => {
                 self.checkpoints.epochs_dirty = true;
                 self.checkpoints.epochs_in_flight = false;
+                self.checkpoints.epochs_failed = true;
                 let writer = self.active_mut().writer.as_mut();
                 let writer = writer.expect("the active segment has a writer");
                 // A checkpoint that is writing its files already has its epochs on disk.
-                let waits = |checkpoint: &mut CheckpointState| checkpoint.files.is_none();
-                if writer.checkpoint.take_if(waits).is_some() {
+                if writer.checkpoint.take_if(|checkpoint| checkpoint.is_waiting()).is_some() {
                     writer.checkpointed = 0;
                 }
                 true
@@ -191,19 +176,14 @@ impl<M: ChunkAllocator> Log<M> {
             | DiskOpPurpose::Sync { .. }
             | DiskOpPurpose::SealSync => FailedOperation::Flush,
             DiskOpPurpose::SealTruncate => FailedOperation::TruncateFile,
-            DiskOpPurpose::SealFile => FailedOperation::ReplaceIndex,
-            DiskOpPurpose::CheckpointFile => unreachable!("a recovery point is given up"),
+            DiskOpPurpose::SealFiles => FailedOperation::ReplaceIndex,
+            DiskOpPurpose::CheckpointFiles => unreachable!("a recovery point is given up"),
             DiskOpPurpose::SealClose => FailedOperation::CloseFile,
             DiskOpPurpose::Epochs => FailedOperation::ReplaceEpochs,
             DiskOpPurpose::Remove => FailedOperation::RemoveSnapshot,
-            DiskOpPurpose::Retire => FailedOperation::RemoveFiles,
+            DiskOpPurpose::Retire { .. } => FailedOperation::RemoveFiles,
         };
         let base_offset = self.segments[index].base_offset;
         self.failure = Some(LogFailure { operation, base_offset, error });
     }
-}
-
-/// A snapshot that is not there need not be removed.
-fn is_harmless(purpose: DiskOpPurpose, error: DiskError) -> bool {
-    purpose == DiskOpPurpose::Remove && error.kind == DiskErrorKind::NotFound
 }

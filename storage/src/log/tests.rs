@@ -19,7 +19,7 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use super::{AppendError, AppendInfo, Log, ReadError, ReadPlan, RecoveryHint, RecoveryReport};
-use crate::ops::{Disk, DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOpKind};
+use crate::ops::{Disk, DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOpKind, FileStep};
 use crate::sim::{SimDisk, SimMemory, SimWrite};
 use crate::{LogConfig, OpenError};
 
@@ -150,14 +150,24 @@ impl Bench {
         assert_eq!(self.log().ops_in_flight(), 0);
     }
 
-    /// Like `settle`, but fails the `Replace` op at index `failing`. Returns the `Replace` count.
+    /// Completes the next op, which must be the only one, and returns its description.
+    fn complete_one(&mut self) -> String {
+        let [op] = self.take().try_into().expect("one op");
+        let description = describe(&op.kind);
+        self.disk.submit(op);
+        let done = self.disk.step().expect("it was submitted");
+        self.log().done(done);
+        description
+    }
+
+    /// Like `settle`, but fails the `Files` op at index `failing`. Returns the `Files` count.
     fn settle_failing(&mut self, failing: usize) -> usize {
         let mut replaced = 0;
         loop {
             let ops = self.take();
             let is_idle = ops.is_empty();
             for op in ops {
-                let is_replace = matches!(op.kind, DiskOpKind::Replace { .. });
+                let is_replace = matches!(op.kind, DiskOpKind::Files(_));
                 if is_replace && replaced == failing {
                     self.failed(op.id);
                 } else {
@@ -270,12 +280,14 @@ fn describe(kind: &DiskOpKind<SimWrite>) -> String {
         DiskOpKind::Sync { entry: true } => "sync with its entry".to_owned(),
         DiskOpKind::Truncate { size } => format!("truncate {size}"),
         DiskOpKind::Close => "close".to_owned(),
-        DiskOpKind::Replace { path, bytes } => {
-            format!("replace {} {}", name(path), bytes.len())
-        }
-        DiskOpKind::Remove { path } => format!("remove {}", name(path)),
-        DiskOpKind::Retire { paths, .. } => {
-            format!("retire {}", paths.iter().map(|path| name(path)).collect::<Vec<_>>().join(" "))
+        DiskOpKind::Files(steps) => {
+            let describe_step = |step: &FileStep| match step {
+                FileStep::Replace(path, bytes) => format!("replace {} {}", name(path), bytes.len()),
+                FileStep::Remove(path) => format!("remove {}", name(path)),
+                FileStep::MarkDeleted(path) => format!("retire {}", name(path)),
+                FileStep::SyncDir => "names".to_owned(),
+            };
+            Vec::from_iter(steps.iter().map(describe_step)).join(", ")
         }
     }
 }

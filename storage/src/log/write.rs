@@ -12,17 +12,15 @@
 //! A block that was written partially is later rewritten by a separate op. If the block's earlier
 //! write is still in flight, the rewrite waits for it, while the following new blocks go ahead.
 
-use std::path::PathBuf;
-
 use super::backlog::{may_write_back, may_write_directly};
 use super::{DiskOpPurpose, EPOCHS_NAME, Log, MID_SNAPSHOTS_MAX, PendingDiskOp};
 use crate::config::{Durability, LogConfig};
 use crate::journal::JournalKind;
-use crate::ops::{BLOCK_BYTES, Chunk, ChunkAllocator, DiskOp, DiskOpKind, FileId};
+use crate::ops::{BLOCK_BYTES, Chunk, ChunkAllocator, DiskOp, DiskOpKind, FileId, FileStep};
 use crate::producer::{ProducerTable, SnapshotTicket};
 use crate::segment::{
-    CheckpointState, FileState, PendingWrite, PendingWriteState, SealStep, Segment, SegmentWriter,
-    file_name,
+    CheckpointState, FileState, PendingWrite, PendingWriteState, REBUILDABLE_SUFFIXES, SealStep,
+    Segment, SegmentWriter, file_name,
 };
 use crate::tail::{BatchPosition, block_ceil, block_floor};
 
@@ -82,8 +80,9 @@ impl<M: ChunkAllocator> Log<M> {
             self.take_segment_ops(index, oldest, &mut quota, out);
         }
         self.take_epochs(first_open, out);
-        for path in std::mem::take(&mut self.removals.immediate) {
-            let kind = DiskOpKind::Remove { path };
+        if !self.removals.immediate.is_empty() {
+            let steps = self.removals.immediate.drain(..).map(FileStep::Remove);
+            let kind = DiskOpKind::Files(steps.collect());
             self.hand_out(self.segments.len() - 1, DiskOpPurpose::Remove, kind, out);
         }
         self.take_retirement(out);
@@ -119,8 +118,9 @@ impl<M: ChunkAllocator> Log<M> {
         self.checkpoints.epochs_dirty = false;
         self.checkpoints.epochs_in_flight = true;
         self.checkpoints.epochs_trimmed = false;
-        let bytes = self.epochs.render().into_bytes();
-        let kind = DiskOpKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes };
+        self.checkpoints.epochs_failed = false;
+        let replace = FileStep::Replace(EPOCHS_NAME.into(), self.epochs.render().into_bytes());
+        let kind = DiskOpKind::Files(vec![replace, FileStep::SyncDir]);
         self.hand_out(self.segments.len() - 1, DiskOpPurpose::Epochs, kind, out);
     }
 
@@ -218,7 +218,7 @@ impl<M: ChunkAllocator> Log<M> {
         let writer = self.segments[index].writer.as_ref().expect("an open segment has a writer");
         // A flush would put a whole backlog into the device's queue, so a checkpoint waits.
         let checkpoint_waits = writer.checkpoint.as_ref().is_some_and(|checkpoint| {
-            checkpoint.files.is_none()
+            checkpoint.is_waiting()
                 && !writer.has_backlog()
                 && checkpoint.at.position <= writer.written_mark.position
                 && checkpoint.at.position > writer.synced_mark.position
@@ -249,23 +249,15 @@ impl<M: ChunkAllocator> Log<M> {
         let writer = segment.writer.as_mut().expect("an open segment has a writer");
         let synced = writer.synced_mark.position;
         let Some(checkpoint) = writer.checkpoint.as_mut() else { return };
-        let flushed = checkpoint.at.position <= synced;
-        let files = match checkpoint.files {
-            None if flushed && oldest && epochs_are_on_disk => segment.index_files(),
-            // The snapshot comes after the indexes. If the log rolls here, recovery may start from
-            // this snapshot and needs the earlier aborted transactions on disk.
-            Some(0) => match take_snapshot(producers, &mut checkpoint.snapshot) {
-                Some(snapshot) => vec![(file_name(checkpoint.at.offset, "snapshot"), snapshot)],
-                None => return,
-            },
-            _ => return,
-        };
-        let checkpoint = self.writer_mut(index).checkpoint.as_mut();
-        checkpoint.expect("the checkpoint is in progress").files = Some(files.len());
-        for (path, bytes) in files {
-            let kind = DiskOpKind::Replace { path, bytes };
-            self.hand_out(index, DiskOpPurpose::CheckpointFile, kind, out);
+        let BatchPosition { offset, position } = checkpoint.at;
+        if position > synced || !oldest || !epochs_are_on_disk {
+            return;
         }
+        let Some(snapshot) = take_snapshot(producers, &mut checkpoint.snapshot) else { return };
+        let indexes = segment.index_files().into_iter();
+        let indexes = indexes.map(|(path, bytes)| FileStep::Replace(path, bytes));
+        let kind = recovery_point_files(indexes, offset, snapshot);
+        self.hand_out(index, DiskOpPurpose::CheckpointFiles, kind, out);
     }
 
     fn take_seal_step(&mut self, index: usize, oldest: bool, out: &mut Vec<DiskOp<WriteOf<M>>>) {
@@ -298,34 +290,18 @@ impl<M: ChunkAllocator> Log<M> {
             // Oldest first, because a recovery point after this segment covers all earlier
             // segments.
             SealStep::Synced if oldest && self.checkpoints.epochs_are_on_disk() => {
-                let files = segment.index_files();
-                self.hand_out_seal_files(index, files, out);
-            }
-            // The snapshot follows the indexes: recovery from it needs the earlier aborts on disk.
-            SealStep::Indexed => {
                 let Some(snapshot) = take_snapshot(producers, &mut seal.snapshot) else { return };
-                let files = vec![(file_name(seal.next_base, "snapshot"), snapshot)];
-                self.hand_out_seal_files(index, files, out);
+                seal.step = SealStep::Filing;
+                let next_base = seal.next_base;
+                let indexes = sealed_indexes(segment, next_base <= self.local_start);
+                let kind = recovery_point_files(indexes, next_base, snapshot);
+                self.hand_out(index, DiskOpPurpose::SealFiles, kind, out);
             }
             SealStep::Filed => {
                 seal.step = SealStep::Closing;
                 self.hand_out(index, DiskOpPurpose::SealClose, DiskOpKind::Close, out);
             }
             _ => {}
-        }
-    }
-
-    fn hand_out_seal_files(
-        &mut self,
-        index: usize,
-        files: Vec<(PathBuf, Vec<u8>)>,
-        out: &mut Vec<DiskOp<WriteOf<M>>>,
-    ) {
-        let seal = self.writer_mut(index).seal.as_mut().expect("the segment is being sealed");
-        seal.step = SealStep::Files(files.len());
-        for (path, bytes) in files {
-            let kind = DiskOpKind::Replace { path, bytes };
-            self.hand_out(index, DiskOpPurpose::SealFile, kind, out);
         }
     }
 
@@ -346,6 +322,8 @@ impl<M: ChunkAllocator> Log<M> {
 
     /// Requests a checkpoint that moves [`Log::recovery_point`] to the current end of the log.
     pub fn checkpoint(&mut self) {
+        // The file may still list the epochs of deleted segments, also if the log is idle.
+        self.checkpoints.epochs_trimmed |= self.checkpoints.epochs_failed;
         self.checkpoints.requested =
             self.checkpoints.recovery_point < self.end && self.failure.is_none();
     }
@@ -375,7 +353,7 @@ impl<M: ChunkAllocator> Log<M> {
         let writer = self.writer_mut(index);
         writer.checkpointed = at.position;
         writer.due.write = at.position;
-        writer.checkpoint = Some(CheckpointState { at, snapshot, files: None, is_given_up: false });
+        writer.checkpoint = Some(CheckpointState { at, snapshot });
     }
 
     /// Records that a mid-segment snapshot is durable, and removes the older ones that are no
@@ -388,6 +366,17 @@ impl<M: ChunkAllocator> Log<M> {
             && let Some(old) = self.checkpoints.mid_snapshots.pop_front()
         {
             self.remove_snapshot(old);
+        }
+    }
+
+    /// Removes the snapshot that a failed checkpoint may have left, unless the one at `newest` has
+    /// taken its name.
+    pub(super) fn remove_failed_snapshot(&mut self, newest: i64) {
+        if let Some(offset) = self.checkpoints.failed_at.take()
+            && offset != newest
+            && !self.checkpoints.mid_snapshots.contains(&offset)
+        {
+            self.remove_snapshot(offset);
         }
     }
 
@@ -412,6 +401,33 @@ impl<M: ChunkAllocator> Log<M> {
         let Log { segments, next_id, pending, .. } = self;
         DiskOpSubmitter { next_id, pending, out }.hand_out(segments[index].file, purpose, kind);
     }
+}
+
+/// The op that makes `offset` a recovery point. Recovery takes a producer snapshot as proof that
+/// the indexes below it are complete, so those must be durable first.
+fn recovery_point_files<W>(
+    indexes: impl Iterator<Item = FileStep>,
+    offset: i64,
+    snapshot: Vec<u8>,
+) -> DiskOpKind<W> {
+    let snapshot = FileStep::Replace(file_name(offset, "snapshot"), snapshot);
+    DiskOpKind::Files(indexes.chain([FileStep::SyncDir, snapshot, FileStep::SyncDir]).collect())
+}
+
+/// The steps that give a segment its final indexes. One whose records are deleted already gets only
+/// the index that recovery cannot rebuild. It loses the others, because they would be outdated.
+fn sealed_indexes<C: Chunk>(
+    segment: &Segment<C>,
+    is_deleted: bool,
+) -> impl Iterator<Item = FileStep> + use<C> {
+    let rebuildable = REBUILDABLE_SUFFIXES.map(|suffix| file_name(segment.base_offset, suffix));
+    segment.index_files().into_iter().map(move |(path, bytes)| {
+        if is_deleted && rebuildable.contains(&path) {
+            FileStep::Remove(path)
+        } else {
+            FileStep::Replace(path, bytes)
+        }
+    })
 }
 
 /// Returns the producer snapshot once it is fully encoded, and clears `ticket`.

@@ -225,12 +225,12 @@ impl SimDisk {
         self.lost_flush = true;
     }
 
+    /// Replaces a file atomically. Its new name is not durable yet.
     pub(super) fn put(&mut self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
         let (dir, name) = self.locate(path)?;
         let node = self.volume.add_file(dir, name);
         self.volume.files[node].write(0, bytes);
         self.volume.files[node].flush();
-        self.volume.dirs[dir].flush();
         Ok(())
     }
 
@@ -310,7 +310,9 @@ impl Disk for SimDisk {
             self.put_partly(path, bytes);
             return Err(error);
         }
-        self.put(path, bytes)
+        self.put(path, bytes)?;
+        self.sync_names(path.parent().unwrap_or(Path::new("")));
+        Ok(())
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> Result<(), DiskError> {

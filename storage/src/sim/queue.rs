@@ -9,7 +9,7 @@ use ringlog_simulation::SECTOR_BYTES;
 use super::disk::{Fault, SimDisk};
 use super::memory::SimWrite;
 use crate::ops::{
-    BLOCK_BYTES, DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOpKind, FileId,
+    BLOCK_BYTES, DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOpKind, FileId, FileStep,
     deleted_name,
 };
 
@@ -170,26 +170,22 @@ impl SimDisk {
                 self.queue.open.remove(&op.file);
                 self.queue.closed.insert(op.file);
             }
-            DiskOpKind::Replace { path, bytes } => self.put(&self.queue.dir.join(path), &bytes)?,
-            DiskOpKind::Remove { path } => _ = self.unlink(&self.queue.dir.join(path)),
-            DiskOpKind::Retire { paths, ordered } => {
-                self.mark_deleted(paths, ordered);
-                let dir = self.queue.dir.clone();
-                self.sync_names(&dir);
-            }
+            DiskOpKind::Files(steps) => steps.iter().try_for_each(|it| self.perform_step(it))?,
         }
         Ok(())
     }
 
-    fn mark_deleted(&mut self, paths: Vec<PathBuf>, ordered: bool) {
-        if ordered {
-            self.sync_names(&self.queue.dir.clone());
+    fn perform_step(&mut self, step: &FileStep) -> Result<(), DiskError> {
+        let dir = self.queue.dir.clone();
+        match step {
+            FileStep::Replace(path, bytes) => self.put(&dir.join(path), bytes)?,
+            FileStep::Remove(path) => _ = self.unlink(&dir.join(path)),
+            FileStep::MarkDeleted(path) => {
+                _ = self.move_file(&dir.join(path), &deleted_name(&dir.join(path)));
+            }
+            FileStep::SyncDir => self.sync_names(&dir),
         }
-        for path in paths {
-            let path = self.queue.dir.join(path);
-            // A segment need not have every kind of file.
-            _ = self.move_file(&path, &deleted_name(&path));
-        }
+        Ok(())
     }
 
     fn perform_create(&mut self, file: FileId, path: &Path, size: u64) -> Result<(), DiskError> {
@@ -269,8 +265,14 @@ impl SimDisk {
                     self.volume.files[node].write(at as usize, &bytes[..count]);
                 }
             }
-            DiskOpKind::Replace { path, bytes } => {
-                self.put_partly(&self.queue.dir.join(path), &bytes);
+            DiskOpKind::Files(steps) => {
+                let (done, rest) = steps.split_at(self.random.index(steps.len() + 1));
+                for step in done {
+                    _ = self.perform_step(step);
+                }
+                if let Some(FileStep::Replace(path, bytes)) = rest.first() {
+                    self.put_partly(&self.queue.dir.join(path), bytes);
+                }
             }
             DiskOpKind::Sync { .. } => {
                 if let Some(node) = node {
@@ -279,14 +281,7 @@ impl SimDisk {
                     self.volume.files[node].flush_first(part);
                 }
             }
-            DiskOpKind::Retire { mut paths, ordered } => {
-                paths.truncate(self.random.index(paths.len() + 1));
-                self.mark_deleted(paths, ordered);
-            }
-            DiskOpKind::WriteBack { .. }
-            | DiskOpKind::Truncate { .. }
-            | DiskOpKind::Close
-            | DiskOpKind::Remove { .. } => {}
+            DiskOpKind::WriteBack { .. } | DiskOpKind::Truncate { .. } | DiskOpKind::Close => {}
         }
     }
 }
@@ -308,11 +303,10 @@ impl Queue {
             self.waiting.iter().any(|w| w.op.file == op.file && kind(&w.op.kind))
         };
         match &op.kind {
-            DiskOpKind::Replace { .. } | DiskOpKind::Remove { .. } => return Ok(()),
-            DiskOpKind::Retire { .. } if self.open.contains_key(&op.file) => {
+            kind if kind.deletes_segments() && self.open.contains_key(&op.file) => {
                 return Err("a segment that is open is removed");
             }
-            DiskOpKind::Retire { .. } => return Ok(()),
+            DiskOpKind::Files(_) => return Ok(()),
             DiskOpKind::Create { .. } => {
                 if self.open.contains_key(&op.file) || self.closed.contains(&op.file) {
                     return Err("the file was opened before");
@@ -338,7 +332,7 @@ impl Queue {
             {
                 return Err("a write-back beside a flush");
             }
-            DiskOpKind::Close if in_flight(|kind| !is_replace(kind)) => {
+            DiskOpKind::Close if in_flight(|kind| !matches!(kind, DiskOpKind::Files(_))) => {
                 return Err("closed while an op is in flight");
             }
             _ => {}
@@ -406,17 +400,19 @@ fn uses_page_cache(kind: &DiskOpKind<SimWrite>) -> bool {
     matches!(kind, DiskOpKind::BufferedWrite { .. } | DiskOpKind::WriteBack { .. })
 }
 
-fn is_replace(kind: &DiskOpKind<SimWrite>) -> bool {
-    matches!(kind, DiskOpKind::Replace { .. } | DiskOpKind::Remove { .. })
-}
-
 fn describe(kind: &DiskOpKind<SimWrite>) -> String {
     match kind {
         DiskOpKind::Write { at, data } => format!("Write {at}..{}", at + data.len() as u64),
         DiskOpKind::BufferedWrite { at, parts, .. } => {
             format!("BufferedWrite {at}..{}", at + parts.concat().len() as u64)
         }
-        DiskOpKind::Replace { path, .. } => format!("Replace {}", path.display()),
+        DiskOpKind::Files(steps) => {
+            let describe_step = |step: &FileStep| match step {
+                FileStep::Replace(path, _) => format!("Replace({path:?})"),
+                other => format!("{other:?}"),
+            };
+            Vec::from_iter(steps.iter().map(describe_step)).join(", ")
+        }
         other => format!("{other:?}"),
     }
 }

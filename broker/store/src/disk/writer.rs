@@ -22,12 +22,12 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringlog_budgets::turn::TurnTask;
 use ringlog_config::IoMode;
-use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
+use ringlog_dirs::blocking::{disk_error, ignore_no_space, run_file_step};
 use ringlog_dirs::log_dirs::{FileGrowth, LogDir};
 use ringlog_dirs::scheduler::{IoClass, IoTicket};
 use ringlog_ids::DirIndex;
@@ -63,7 +63,7 @@ pub struct DiskWriter {
     candidates: Vec<LogKey>,
     /// Jobs that failed for lack of descriptors. The next tick retries them.
     retries: Vec<FailedJob>,
-    /// Followers whose checkpoint has failed, and that fetch no more until one succeeds.
+    /// Logs that repeat a failed checkpoint at the next tick, such as followers that wait for it.
     checkpoint_retries: Vec<LogKey>,
 }
 
@@ -310,7 +310,7 @@ impl DiskWriter {
             (kind, _) => {
                 match kind {
                     DiskOpKind::Close => replica.files.retain(|(other, _)| *other != op.file),
-                    DiskOpKind::Retire { .. } => cx.disk.handles.close_readers(log_key),
+                    _ if kind.deletes_segments() => cx.disk.handles.close_readers(log_key),
                     _ => {}
                 }
                 let dir = replica.partition.log.dir().to_path_buf();
@@ -414,7 +414,7 @@ impl DiskWriter {
         let log = &mut replica.partition.log;
         let error = done.result.err();
         log.done(done);
-        if error.is_some() && log.awaits_checkpoint() {
+        if error.is_some() && log.needs_retry() {
             self.checkpoint_retries.push(log_key);
         }
         // The log fails after an error that concerns its records. It survives one in a checkpoint,
@@ -618,14 +618,13 @@ fn run_blocking(
     lease: Option<(IoMode, Lease)>,
     kind: &DiskOpKind<LogWrite>,
 ) -> io::Result<Option<SegmentFile>> {
-    let path = |name: &PathBuf| dir.join(name);
     match kind {
         DiskOpKind::Create { path: name, size, durable, ordered } => {
             if *ordered {
                 data.sync_dir(dir)?;
             }
             let (io, lease) = lease.expect("a segment is opened with a lease");
-            let file = open_segment(data, &path(name), io, FileOpenMode::Create)?;
+            let file = open_segment(data, &dir.join(name), io, FileOpenMode::Create)?;
             let current_size = file.size()?;
             if current_size < *size {
                 ignore_no_space(file.allocate(current_size, *size))?;
@@ -635,13 +634,9 @@ fn run_blocking(
             }
             Ok(Some(SegmentFile { handle: file, _lease: lease }))
         }
-        DiskOpKind::Replace { path: name, bytes } => data.replace(path(name), bytes).map(|()| None),
-        DiskOpKind::Remove { path: name } => remove_if_there(data, &path(name)).map(|()| None),
-        DiskOpKind::Retire { paths, ordered } => {
-            if *ordered {
-                data.sync_dir(dir)?;
-            }
-            mark_deleted(data, dir, paths).map(|()| None)
+        DiskOpKind::Files(steps) => {
+            steps.iter().try_for_each(|step| run_file_step(data, dir, step))?;
+            Ok(None)
         }
         DiskOpKind::Close => Ok(None),
         DiskOpKind::Write { .. }
@@ -650,12 +645,5 @@ fn run_blocking(
         | DiskOpKind::Sync { .. }
         | DiskOpKind::Allocate { .. }
         | DiskOpKind::Truncate { .. } => unreachable!("these work on an open segment"),
-    }
-}
-
-fn remove_if_there(data: &DataDir, path: &Path) -> io::Result<()> {
-    match data.remove(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
     }
 }

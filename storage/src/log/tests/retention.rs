@@ -3,7 +3,8 @@
 use ringlog_ids::WallTime;
 
 use super::*;
-use crate::{CleanupPolicy, EPOCHS_NAME, FlushPolicy, RetentionConfig};
+use crate::sim::{Crash, Fault, FaultPoint};
+use crate::{CleanupPolicy, EPOCHS_NAME, FlushPolicy, RetentionConfig, mark_lost_start};
 
 fn one_second() -> LogConfig {
     LogConfig {
@@ -32,35 +33,80 @@ fn a_segment_without_timestamps_ages_from_its_last_change() {
     );
 }
 
-#[test]
-fn retiring_a_closed_segment_takes_one_flush_and_the_epochs_are_written_after_the_last() {
+/// A log with four closed segments of one record each.
+fn four_segments() -> Bench {
     let mut bench = Bench::new(config());
     for _ in 0..4 {
         bench.append(1, 10);
         bench.log().roll_now();
         bench.settle();
     }
+    bench
+}
+
+#[test]
+fn retiring_a_closed_segment_takes_one_flush_and_the_epochs_are_written_after_the_last() {
+    let mut bench = four_segments();
     bench.log().advance_log_start(3);
-    let mut steps = Vec::new();
-    loop {
-        for op in bench.take() {
-            match op.kind {
-                DiskOpKind::Retire { ordered: false, .. } => steps.push("retire"),
-                DiskOpKind::Retire { ordered: true, .. } => steps.push("flush and retire"),
-                DiskOpKind::Replace { .. } => steps.push("epochs"),
-                _ => {}
-            }
-            bench.disk.submit(op);
-        }
-        let Some(done) = bench.disk.step() else { break };
-        bench.log().done(done);
-        if !bench.log().take_deleted_files().is_empty() {
-            steps.push("free");
+    let retirement = bench.complete_one();
+    assert_eq!(retirement.matches(".log, names").count(), 3, "{retirement}");
+    assert_eq!(retirement.matches("names").count(), 3, "{retirement}");
+    assert_eq!(bench.log().take_deleted_files().len(), 0);
+    assert_eq!(bench.complete_one(), "replace leader-epoch-checkpoint 8, names");
+    assert_eq!(bench.log().take_deleted_files().len(), 3);
+    assert_eq!(bench.file(Path::new(EPOCHS_NAME)), b"0\n1\n0 3\n");
+}
+
+#[test]
+fn the_epochs_of_deleted_segments_are_written_again_after_a_failure() {
+    let mut bench = four_segments();
+    bench.log().advance_log_start(3);
+    bench.settle_failing(1);
+    assert_eq!(bench.log().take_deleted_files().len(), 3, "the disk may need their space");
+    assert!(bench.log().needs_retry());
+    bench.log().checkpoint();
+    bench.settle();
+    assert!(!bench.log().needs_retry());
+    assert_eq!(bench.file(Path::new(EPOCHS_NAME)), b"0\n1\n0 3\n");
+}
+
+#[test]
+fn no_crash_of_a_start_makes_deleted_segments_look_lost() {
+    for stop_at in 0.. {
+        let mut bench = four_segments();
+        bench.log().advance_log_start(3);
+        bench.complete_one();
+        bench.log = None;
+        bench.disk.crash(Crash::Process);
+        bench.disk.inject(FaultPoint::Call(bench.disk.calls_count() + stop_at), Fault::Stop);
+        let has_opened = bench.open(config(), CRASHED).is_ok();
+        bench.disk.crash(Crash::Process);
+        let lost = mark_lost_start(&mut bench.disk, Path::new(DIR), TOPIC_ID, CRASHED);
+        assert_eq!(lost, Ok(None), "stopped at call {stop_at}");
+        if has_opened {
             break;
         }
     }
-    assert_eq!(steps, ["retire", "retire", "retire", "epochs", "free"]);
-    assert_eq!(bench.file(Path::new(EPOCHS_NAME)), b"0\n1\n0 3\n");
+}
+
+#[test]
+fn an_expired_active_segment_loses_its_outdated_indexes_and_gets_no_new_ones() {
+    let mut bench = Bench::new(one_second());
+    bench.append(1, 10);
+    bench.log().checkpoint();
+    bench.settle();
+    bench.append(1, 10);
+    bench.settle();
+    assert!(bench.log().apply_retention(WallTime::from_millis(i64::MAX), 2).is_some());
+    let ops = [(); 3].map(|()| bench.complete_one());
+    assert_eq!(ops[2], "remove .index, remove .timeindex, names, replace 2.snapshot 10, names");
+
+    // A crash undoes the deletion, and the indexes are rebuilt.
+    bench.log = None;
+    bench.disk.crash(Crash::Power);
+    bench.open(config(), CRASHED).expect("it opens");
+    assert_eq!(bench.report.rebuilt_indexes, [0]);
+    assert_eq!((bench.log().log_start_offset(), bench.log().end_offset()), (0, 2));
 }
 
 #[test]

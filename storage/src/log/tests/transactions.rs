@@ -283,10 +283,8 @@ fn the_index_outlives_its_segment() {
     }
     bench.log().advance_log_start(3);
     // The `.txnindex` is removed only after the `.log`, in case removing the `.log` fails.
-    let [removal] = bench.ops().try_into().expect("one op");
-    let (id, what) = removal.split_once(' ').expect("a number and an op");
-    assert_eq!(what, "retire .index .timeindex .log");
-    bench.done(id.parse().expect("a number"));
+    let what = bench.complete_one();
+    assert!(what.ends_with("retire .log, names, remove .txnindex, remove .snapshot"), "{what}");
     bench.settle();
     assert!(indexes(&bench).is_empty());
 }

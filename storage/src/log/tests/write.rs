@@ -136,7 +136,7 @@ fn a_recovery_point_is_flushed_before_it_is_told() {
     bench.log().checkpoint();
     assert_eq!(
         bench.ops(),
-        ["3 write 4096+4096", "4 write 8192+8192", "5 replace leader-epoch-checkpoint 8"]
+        ["3 write 4096+4096", "4 write 8192+8192", "5 replace leader-epoch-checkpoint 8, names"]
     );
     bench.done(3);
     bench.done(4);
@@ -144,13 +144,12 @@ fn a_recovery_point_is_flushed_before_it_is_told() {
     bench.done(6);
     assert_eq!(bench.ops(), [""; 0], "it vouches for the epochs' file, too");
     bench.done(5);
-    assert_eq!(bench.ops(), ["7 replace .index 8", "8 replace .timeindex 12"]);
-    bench.done(8);
-    assert_eq!(bench.ops(), [""; 0]);
-    bench.done(7);
-    assert_eq!(bench.ops(), ["9 replace 2.snapshot 10"]);
+    assert_eq!(
+        bench.ops(),
+        ["7 replace .index 8, replace .timeindex 12, names, replace 2.snapshot 10, names"]
+    );
     assert_eq!(bench.log().recovery_point(), 0);
-    bench.done(9);
+    bench.done(7);
     assert_eq!(bench.log().recovery_point(), 2);
     assert_eq!(bench.ops(), [""; 0]);
 }
@@ -161,7 +160,7 @@ fn sealing_cuts_flushes_and_files_while_the_next_segment_is_written() {
     bench.append(1, 15_000);
     assert_eq!(
         bench.ops(),
-        ["3 truncate 5070", "4 create 1.log 16384", "5 replace leader-epoch-checkpoint 8"]
+        ["3 truncate 5070", "4 create 1.log 16384", "5 replace leader-epoch-checkpoint 8, names"]
     );
     bench.done(4);
     bench.done(5);
@@ -174,18 +173,14 @@ fn sealing_cuts_flushes_and_files_while_the_next_segment_is_written() {
     assert_eq!(bench.log().flushed_offset(), 1);
     assert_eq!(
         bench.ops(),
-        ["8 replace .index 0", "9 replace .timeindex 12"],
+        ["8 replace .index 0, replace .timeindex 12, names, replace 1.snapshot 10, names"],
         "the snapshot comes after what names the aborted transactions before it"
     );
-    bench.done(9);
-    assert_eq!(bench.ops(), [""; 0]);
-    bench.done(8);
-    assert_eq!(bench.ops(), ["10 replace 1.snapshot 10"]);
     assert_eq!(bench.log().recovery_point(), 0);
-    bench.done(10);
+    bench.done(8);
     assert_eq!(bench.log().recovery_point(), 1);
-    assert_eq!(bench.ops(), ["11 close"]);
-    bench.done(11);
+    assert_eq!(bench.ops(), ["9 close"]);
+    bench.done(9);
     assert_eq!(bench.ops(), [""; 0]);
 }
 
@@ -260,19 +255,15 @@ fn a_log_takes_new_settings_in_mid_life() {
 #[test]
 fn a_recovery_point_that_cannot_be_written_is_tried_with_the_next() {
     let mut bench = Bench::new(config());
-    for failing in 0..3 {
+    for _ in 0..2 {
         bench.append(1, 100);
         bench.settle();
         let before = bench.log().recovery_point();
         bench.log().checkpoint();
-        let replaced = bench.settle_failing(failing);
-        assert!(replaced > failing, "the epochs; later two indexes and a snapshot");
+        let replaced = bench.settle_failing(0);
+        assert!(replaced > 0, "first the epochs, and later the indexes with the snapshot");
         assert_eq!((bench.log().failure().copied(), bench.log().ops_in_flight()), (None, 0));
         assert_eq!(bench.log().recovery_point(), before);
-        if failing > 0 {
-            // Only the first round completes a checkpoint, so later rounds skip the epoch file.
-            continue;
-        }
         bench.log().checkpoint();
         bench.settle();
         assert_eq!(bench.log().recovery_point(), bench.log().end_offset());
