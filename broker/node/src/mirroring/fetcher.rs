@@ -40,6 +40,9 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(250);
 /// milliseconds.
 const RESPONSE_BYTES_MIN: usize = 16 << 10;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// A response may have this many bytes for each millisecond of the round trip that has begun. A
+/// nearby source answers all fetchers within one turn, so large responses would only add up.
+const RESPONSE_BYTES_PER_MS: usize = 512 << 10;
 /// With a limit for the rate, a response has at most the bytes of 1/8 of a second.
 const RESPONSES_PER_SECOND: i64 = 8;
 
@@ -50,6 +53,8 @@ pub struct FetchLimits<'a> {
     /// The bytes per second for this broker, if there is a limit.
     pub rate: Option<i64>,
     pub throttle: &'a ReplicationThrottle,
+    /// The shortest time in which the source has answered.
+    pub round_trip: Duration,
 }
 
 /// The log ends that a response has led to, which are not known to be committed yet.
@@ -158,8 +163,9 @@ impl SourceFetcher {
             return self.connection.ask_metadata(cx, std::iter::empty());
         }
         let of_rate = limits.rate.map_or(usize::MAX, |rate| (rate / RESPONSES_PER_SECOND) as usize);
-        let bytes_max =
-            limits.memory_bytes.min(of_rate).clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX);
+        let round_trip_ms = limits.round_trip.min(TIMEOUT).as_millis() as usize + 1;
+        let wanted = limits.memory_bytes.min(of_rate).min(round_trip_ms * RESPONSE_BYTES_PER_MS);
+        let bytes_max = wanted.clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX);
         let steady_ms = cx.reactor.steady_ms();
         let is_throttled =
             limits.rate.is_some_and(|rate| limits.throttle.is_exceeded(steady_ms, rate));
@@ -304,7 +310,7 @@ impl SourceFetcher {
             self.fetched(cx, copied, &frame)
         };
         // Only a large buffer is worth keeping, and only while the next response is large too.
-        if frame.body().len() >= RESPONSE_BYTES_MAX / 4
+        if frame.body().len() >= RESPONSE_BYTES_PER_MS / 2
             && frame.body().len() <= 2 * RESPONSE_BYTES_MAX
         {
             self.connection.link.recycle(frame);

@@ -224,7 +224,12 @@ impl SourceCluster {
 
     /// Sends what is due. Each response may have `memory_bytes`.
     pub fn poll(&mut self, cx: &mut Context<'_>, memory_bytes: usize) {
-        let limits = FetchLimits { memory_bytes, rate: self.mirror.rate, throttle: &self.throttle };
+        let limits = FetchLimits {
+            memory_bytes,
+            rate: self.mirror.rate,
+            throttle: &self.throttle,
+            round_trip: self.round_trip,
+        };
         for fetcher in self.fetchers.values_mut() {
             fetcher.poll(cx, &mut self.copied, &limits);
         }
