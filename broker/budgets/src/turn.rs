@@ -33,6 +33,8 @@ pub enum TurnTask {
     CoordinatorCalls,
     /// The requests that coordinators decide on, and the records that those write.
     CoordinatorDecisions,
+    /// The responses of a decision that answers many members of a group.
+    GroupResponses,
     /// The bytes of state that lists of groups or transactions visit.
     CoordinatorLists,
     /// The bytes of their logs that coordinators replay.
@@ -72,6 +74,8 @@ impl TurnTask {
             // A plain offset takes far less. But a request that crosses shards waits for three
             // turns of its connection's shard, and a flood of commits would make each of them long.
             TurnTask::CoordinatorDecisions => 16_000,
+            // Each is a write to a socket, which wakes its client.
+            TurnTask::GroupResponses => 32_000,
             // A topic has about 40 settings to look up, and those often miss the CPU's cache.
             TurnTask::Reconfigurations => 32_000,
             TurnTask::CoordinatorTimers => TURN_NANOS / 2,

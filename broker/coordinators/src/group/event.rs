@@ -340,6 +340,10 @@ pub struct GroupOutput {
 impl GroupOutput {
     /// Answers a request.
     pub(crate) fn respond(&mut self, to: RequestTicket, response: GroupResponse) {
+        // Most steps have one command. Room for four would be too large for the allocator's cache.
+        if self.commands.is_empty() {
+            self.commands.reserve_exact(1);
+        }
         self.commands.push(GroupCommand::Respond { to, response });
     }
 }

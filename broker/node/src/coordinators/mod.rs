@@ -156,6 +156,8 @@ pub struct Coordinators {
     requests: VecDeque<(Instant, RequestTicket, CoordinatorEvent)>,
     /// The lists that wait for their turn, and other requests that visit the whole state.
     lists: VecDeque<(RequestTicket, CoordinatorEvent)>,
+    /// The responses to whole groups for which the last turn had no time.
+    unsent: VecDeque<(ShardId, BusMessage)>,
     /// The metadata offset of the last change to any topic.
     topics_version: i64,
     /// The metadata offset at which a topic was last created.
@@ -607,10 +609,33 @@ impl Coordinators {
             }
             let Some((_, commands)) = coordinator.held.pop_front() else { return };
 
+            // The end of a rebalance answers thousands of members, each on its own socket.
+            let has_several = commands.len() > 1;
             for command in commands {
-                self.run_command(cx, log_key, command);
+                match command {
+                    CoordinatorCommand::Respond { to, response } if has_several => {
+                        let addressed = self.address_response(to, Ok(response));
+                        self.unsent.extend(addressed);
+                        self.continue_responses(cx);
+                    }
+                    command => self.run_command(cx, log_key, command),
+                }
             }
         }
+    }
+
+    /// Sends as many of the waiting responses as this turn has time for.
+    pub fn continue_responses(&mut self, cx: &mut Context<'_>) {
+        while let Some((shard, message)) =
+            self.unsent.pop_front_if(|_| cx.turn.try_spend(TurnTask::GroupResponses))
+        {
+            cx.post(shard, message);
+        }
+    }
+
+    /// Whether [`Coordinators::continue_responses`] has work.
+    pub fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
     }
 
     fn run_command(&mut self, cx: &mut Context<'_>, log_key: LogKey, command: CoordinatorCommand) {
@@ -636,11 +661,23 @@ impl Coordinators {
         to: RequestTicket,
         response: Result<CoordinatorResponse, ErrorCode>,
     ) {
+        if let Some((shard, message)) = self.address_response(to, response) {
+            cx.post(shard, message);
+        }
+    }
+
+    /// Ends the request `to`, and returns the message for its caller's shard.
+    fn address_response(
+        &mut self,
+        to: RequestTicket,
+        response: Result<CoordinatorResponse, ErrorCode>,
+    ) -> Option<(ShardId, BusMessage)> {
         let pending = self.callers.remove(CallerKey::from_u64(to.0));
         let Some(PendingCaller { shard, caller, .. }) = pending else {
-            return tracing::error!(?to, "internal error: a coordinator answered a request twice");
+            tracing::error!(?to, "internal error: a coordinator answered a request twice");
+            return None;
         };
-        cx.post(shard, BusMessage::Coordinated { caller, response });
+        Some((shard, BusMessage::Coordinated { caller, response }))
     }
 
     /// Tells a group coordinator that a marker in its log has committed or aborted a transaction's

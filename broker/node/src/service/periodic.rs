@@ -114,6 +114,8 @@ const WORK: &[PeriodicWork] = &[
         .due(|cx, shard| now_if(cx, shard.components.long_requests.has_work(cx))),
     each_turn(|cx, shard| shard.clients.rotate(cx, &mut shard.components))
         .due(|cx, shard| now_if(cx, !cx.metadata.stopping && shard.clients.has_backlog())),
+    each_turn(|cx, shard| shard.components.coordinators.continue_responses(cx))
+        .due(|cx, shard| now_if(cx, shard.components.coordinators.has_unsent())),
     each_turn(continue_coordinators).due(|cx, shard| {
         now_if(cx, !cx.metadata.stopping && shard.components.coordinators.has_work())
     }),
