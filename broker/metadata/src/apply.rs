@@ -366,16 +366,6 @@ impl MetadataImage {
         }
     }
 
-    /// Gives a topic the configs that it has in `other`.
-    pub(crate) fn copy_topic_configs(&mut self, topic: &str, other: &MetadataImage) {
-        let key = (RESOURCE_TOPIC, topic.to_string());
-        let old = self.configs.get(&key).cloned().unwrap_or_default();
-        let new = other.configs.get(&key).cloned().unwrap_or_default();
-        for name in old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)) {
-            self.set_config(RESOURCE_TOPIC, topic, name, new.get(name).map(String::as_str));
-        }
-    }
-
     fn count_topic_config(&mut self, name: &str, value: &str, change: isize) {
         self.indexes.topic_config_counts.count((name.to_string(), trim(value).to_string()), change);
         if name == mirror::TOPIC_SETTING

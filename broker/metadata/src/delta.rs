@@ -94,8 +94,14 @@ impl MetadataDelta {
         let node = node_id.to_string();
         let mut topics = BTreeSet::new();
         for (kind, name) in &self.keys.configs {
+            let known = |image: &MetadataImage| {
+                image
+                    .configs_of(*kind, name)
+                    .map(|all| broker_config::known(all))
+                    .unwrap_or_default()
+            };
             let is_default = *kind == RESOURCE_BROKER && (name.is_empty() || *name == node);
-            if is_default && self.changes_broker_settings(name) {
+            if is_default && known(&self.old) != known(&self.new) {
                 return self.new.topics.keys().copied().collect();
             }
             if *kind == RESOURCE_TOPIC {
@@ -103,16 +109,6 @@ impl MetadataDelta {
             }
         }
         topics
-    }
-
-    /// Whether the settings of the broker resource `name` change. That resource also stores the
-    /// mirrors, which do not count.
-    fn changes_broker_settings(&self, name: &str) -> bool {
-        let known = |image: &MetadataImage| {
-            let all = image.configs_of(RESOURCE_BROKER, name);
-            all.map(|all| broker_config::known(all)).unwrap_or_default()
-        };
-        known(&self.old) != known(&self.new)
     }
 
     /// Extends this delta with the next delta. Anything that was created and deleted again in
@@ -153,37 +149,6 @@ impl MetadataDelta {
         let new = Arc::new(image);
         let old = std::mem::replace(&mut self.old, Arc::clone(&new));
         self.keys.topics.retain(|id, _| !keys.topics.contains_key(id));
-        Some(MetadataDelta { old, new, keys })
-    }
-
-    /// If this delta changes the configs of more than `count` topics, splits that many off into a
-    /// delta that must be applied first. The intermediate image keeps the old position.
-    ///
-    /// The delta stays whole if it changes something that a topic's configs work together with:
-    /// partitions, defaults, or which mirrors exist. So no topic gets settings that it never had.
-    pub(crate) fn split_off_topic_configs(&mut self, count: usize) -> Option<MetadataDelta> {
-        let of_kind = |kind: i8| {
-            let keys = self.keys.configs.range((kind, String::new())..(kind + 1, String::new()));
-            keys.map(|(_, name)| name)
-        };
-        if !self.keys.topics.is_empty()
-            || of_kind(RESOURCE_TOPIC).nth(count).is_none()
-            || of_kind(RESOURCE_BROKER).any(|name| self.changes_broker_settings(name))
-            || !self.old.mirrors().keys().eq(self.new.mirrors().keys())
-        {
-            return None;
-        }
-        let mut image = MetadataImage::clone(&self.old);
-        let mut keys = ChangedKeys::default();
-        for topic in of_kind(RESOURCE_TOPIC).take(count) {
-            image.copy_topic_configs(topic, &self.new);
-            keys.configs.insert((RESOURCE_TOPIC, topic.clone()));
-        }
-        let new = Arc::new(image);
-        let old = std::mem::replace(&mut self.old, Arc::clone(&new));
-        for key in &keys.configs {
-            self.keys.configs.remove(key);
-        }
         Some(MetadataDelta { old, new, keys })
     }
 }

@@ -8,7 +8,6 @@
 //! - No delta that is sent both deletes a topic and creates one of the same name. The two would
 //!   share directory names and checkpoint lines, possibly on different shards, so the deletion is
 //!   sent first, by itself.
-//! - New configs of very many topics, as after a mirror's failover, are sent in several deltas.
 //! - The queue is the last owner of each replaced image. To free all that a change has replaced can
 //!   take tens of milliseconds, so a shard must not do it.
 
@@ -16,9 +15,6 @@ use std::sync::Arc;
 
 use crate::MetadataImage;
 use crate::delta::MetadataDelta;
-
-/// A shard applies a delta within one turn, and needs up to 20 µs for each topic with new configs.
-pub(crate) const RECONFIGURED_TOPICS_MAX: usize = 200;
 
 /// The deltas on their way to the shards of one node.
 #[derive(Debug)]
@@ -88,11 +84,8 @@ impl DeltaQueue {
         }
         self.free_unused_images();
         self.applied_offset = self.sent_offset;
-        let backlog = self.backlog.as_mut()?;
-        let part = backlog
-            .split_off_replaced_topics()
-            .or_else(|| backlog.split_off_topic_configs(RECONFIGURED_TOPICS_MAX));
-        let delta = part.or_else(|| self.backlog.take())?;
+        let deletion = self.backlog.as_mut()?.split_off_replaced_topics();
+        let delta = deletion.or_else(|| self.backlog.take())?;
         self.shards_behind = self.shards;
         self.sent_offset = delta.new.applied.offset;
         self.in_flight = Some(Arc::new(delta));

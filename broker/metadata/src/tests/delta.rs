@@ -7,7 +7,6 @@ use ringlog_wire::records::{
 };
 
 use super::*;
-use crate::delta_queue::RECONFIGURED_TOPICS_MAX;
 use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::{DeltaQueue, MetadataDelta, MetadataPosition};
 
@@ -140,46 +139,6 @@ fn every_shard_deletes_a_topic_before_any_creates_its_successor() {
     assert_eq!(deltas.applied_offset(), start);
     assert_eq!(deltas.shard_applied(), None);
     assert_eq!(deltas.applied_offset(), fold.staged().applied.offset);
-}
-
-#[test]
-fn the_configs_of_many_topics_arrive_in_parts_unless_they_depend_on_another_change() {
-    let names = Vec::from_iter((0..2 * RECONFIGURED_TOPICS_MAX + 1).map(|it| format!("t{it}")));
-    let default = config(RESOURCE_BROKER, "", "log.retention.ms", Some("5"));
-    let group = config(RESOURCE_GROUP, "g", "consumer.session.timeout.ms", Some("50000"));
-    for (other, expected) in [(group, 3), (default, 1), (partition(A, 2), 1)] {
-        let mut fold = two_topics();
-        for (number, name) in (100u128..).zip(&names) {
-            append(
-                &mut fold,
-                &[topic(name, Uuid(number.to_be_bytes())), retention(name, Some("1"))],
-            );
-        }
-        fold.take_delta();
-        let start = fold.staged().applied.offset;
-        let mut deltas = DeltaQueue::new(1, start);
-        for name in &names {
-            let flush = config(RESOURCE_TOPIC, name, "flush.ms", Some("7"));
-            append(&mut fold, &[retention(name, None), flush]);
-        }
-        let mut next = deltas.publish(commit(&mut fold, &[other]));
-        let mut sent: Vec<Arc<MetadataDelta>> = Vec::new();
-        while let Some(delta) = next {
-            assert_eq!(deltas.applied_offset(), start);
-            assert!(sent.last().is_none_or(|before| Arc::ptr_eq(&before.new, &delta.old)));
-            for name in &names {
-                let is_listed = delta.changed_configs().contains(&(RESOURCE_TOPIC, name.clone()));
-                let [old, new] =
-                    [&delta.old, &delta.new].map(|it| it.configs_of(RESOURCE_TOPIC, name));
-                assert_eq!(is_listed, old != new);
-                assert_eq!(new.map(|configs| configs.len()), Some(1));
-            }
-            sent.push(delta);
-            next = deltas.shard_applied();
-        }
-        assert_eq!(sent.len(), expected);
-        assert_eq!(deltas.applied_offset(), fold.staged().applied.offset);
-    }
 }
 
 #[test]
