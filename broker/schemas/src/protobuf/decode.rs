@@ -141,7 +141,10 @@ impl<'a> SplitMessage<'a> {
     /// The key and the value of a map's entry.
     fn key_and_value(&self) -> Result<(Field<'_>, Field<'_>), InvalidInput> {
         let mut fields = self.fields();
-        fields.next().zip(fields.next()).ok_or_else(|| invalid!("a map's entry needs two fields"))
+        match (fields.next(), fields.next()) {
+            (Some(key), Some(value)) if key.layout.message.is_none() => Ok((key, value)),
+            _ => Err(invalid!("a map's entry needs a scalar key and a value")),
+        }
     }
 }
 
@@ -216,15 +219,19 @@ impl Field<'_> {
 
     fn write_map<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let entry_layout = &self.layouts.messages[self.layout.message.expect("a map has entries")];
-        let mut last_entries = IndexMap::with_capacity(self.values.len());
+        let read = |parts| SplitMessage::read(self.layouts, entry_layout, parts);
+        let mut last_entries = IndexMap::new();
         for parts in self.values.chunks(1) {
-            let entry = SplitMessage::read(self.layouts, entry_layout, parts).map_err(to_serde)?;
+            let entry = read(parts).map_err(to_serde)?;
             let (key, _) = entry.key_and_value().map_err(to_serde)?;
             // One key has several encodings, but only one text.
-            last_entries.insert(serde_json::to_vec(&key).map_err(to_serde)?, entry);
+            let text = serde_json::to_vec(&key).map_err(to_serde)?;
+            last_entries.insert(Box::<[u8]>::from(&text[..]), parts);
         }
         let mut object = out.serialize_map(None)?;
-        for entry in last_entries.values() {
+        for parts in last_entries.into_values() {
+            // It is split again, because all split entries together would take much memory.
+            let entry = read(parts).map_err(to_serde)?;
             let (key, value) = entry.key_and_value().map_err(to_serde)?;
             object.serialize_entry(&key, &value)?;
         }

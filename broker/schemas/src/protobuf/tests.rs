@@ -278,6 +278,11 @@ fn delimited(head: &[u8], body: &[u8]) -> Vec<u8> {
 fn wrong_data_is_refused() {
     let list = schema("message M { required int32 a = 1; repeated M more = 2; }");
     refuses(list.encode(r#"{"a": 1, "more": [{}]}"#, None), "M.a is missing");
+    let odd_map = schema(
+        "message M { repeated E m = 1;
+            message E { option map_entry = true; M key = 1; string value = 2; } }",
+    );
+    refuses(odd_map.decode(&delimited(b"\0\x0a", &nested(b"\x0a"))), "a scalar key");
     let schema = schema(DATA);
     refuses(schema.encode(r#"{"typo": 1}"#, None), "typo");
     refuses(schema.encode("{} {}", None), "trailing");
