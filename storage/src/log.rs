@@ -104,7 +104,7 @@ pub(crate) enum DiskOpPurpose {
     SealFiles,
     SealClose,
     CheckpointFiles,
-    Epochs,
+    Epochs { trims: bool },
     Remove,
     Retire { count: usize },
 }
@@ -172,7 +172,7 @@ struct RecoveryCheckpoints {
     epochs_trimmed: bool,
     /// Whether `leader-epoch-checkpoint` is being written.
     epochs_in_flight: bool,
-    /// Whether its last write has failed. [`Log::checkpoint`] then repeats that write.
+    /// The write that was to take those earlier epochs out of the file has failed.
     epochs_failed: bool,
 }
 
@@ -224,11 +224,6 @@ impl<M: ChunkAllocator> Log<M> {
     /// passed the gap. If that checkpoint fails, the owner has to call [`Log::checkpoint`] again.
     pub fn awaits_checkpoint(&self) -> bool {
         self.checkpoints.recovery_point < self.checkpoints.gaps.end
-    }
-
-    /// Whether [`Log::checkpoint`] must be called again soon, after an op has failed.
-    pub fn needs_retry(&self) -> bool {
-        self.awaits_checkpoint() || self.checkpoints.epochs_failed
     }
 
     /// The offset below which no scan is needed after an unclean stop. It is the log's value in

@@ -175,6 +175,8 @@ pub(super) fn trim_epochs_file(
     if !epochs.truncate_from_start(first.base_offset) {
         return Ok(());
     }
+    // A segment whose rename is not durable yet could come back without its epochs.
+    disk.sync_dir(dir)?;
     match disk.replace(&path, epochs.render().as_bytes()) {
         // Only the removal of the deleted files can make room. The open log writes the file then.
         Err(DiskError { kind: DiskErrorKind::NoSpace, .. }) => Ok(()),

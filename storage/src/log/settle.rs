@@ -86,7 +86,7 @@ impl<M: ChunkAllocator> Log<M> {
                 self.keep_aborted(file);
             }
             DiskOpPurpose::CheckpointFiles => self.checkpoint_files_written(index),
-            DiskOpPurpose::Epochs => self.checkpoints.epochs_in_flight = false,
+            DiskOpPurpose::Epochs { .. } => self.checkpoints.epochs_in_flight = false,
             DiskOpPurpose::Remove => {}
             DiskOpPurpose::Retire { count } => self.retired(index, count),
         }
@@ -124,11 +124,11 @@ impl<M: ChunkAllocator> Log<M> {
                 true
             }
             // A tiered log must not retire deleted segments before their epochs have left the file.
-            DiskOpPurpose::Epochs if self.first_with_epochs() > 0 => false,
-            DiskOpPurpose::Epochs if writers.all(|writer| writer.seal.is_none()) => {
+            DiskOpPurpose::Epochs { .. } if self.first_with_epochs() > 0 => false,
+            DiskOpPurpose::Epochs { trims } if writers.all(|writer| writer.seal.is_none()) => {
                 self.checkpoints.epochs_dirty = true;
                 self.checkpoints.epochs_in_flight = false;
-                self.checkpoints.epochs_failed = true;
+                self.checkpoints.epochs_failed = trims;
                 let writer = self.active_mut().writer.as_mut();
                 let writer = writer.expect("the active segment has a writer");
                 // A checkpoint that is writing its files already has its epochs on disk.
@@ -179,7 +179,7 @@ impl<M: ChunkAllocator> Log<M> {
             DiskOpPurpose::SealFiles => FailedOperation::ReplaceIndex,
             DiskOpPurpose::CheckpointFiles => unreachable!("a recovery point is given up"),
             DiskOpPurpose::SealClose => FailedOperation::CloseFile,
-            DiskOpPurpose::Epochs => FailedOperation::ReplaceEpochs,
+            DiskOpPurpose::Epochs { .. } => FailedOperation::ReplaceEpochs,
             DiskOpPurpose::Remove => FailedOperation::RemoveSnapshot,
             DiskOpPurpose::Retire { .. } => FailedOperation::RemoveFiles,
         };

@@ -117,11 +117,12 @@ impl<M: ChunkAllocator> Log<M> {
         }
         self.checkpoints.epochs_dirty = false;
         self.checkpoints.epochs_in_flight = true;
+        let trims = self.checkpoints.epochs_trimmed || self.checkpoints.epochs_failed;
         self.checkpoints.epochs_trimmed = false;
         self.checkpoints.epochs_failed = false;
         let replace = FileStep::Replace(EPOCHS_NAME.into(), self.epochs.render().into_bytes());
         let kind = DiskOpKind::Files(vec![replace, FileStep::SyncDir]);
-        self.hand_out(self.segments.len() - 1, DiskOpPurpose::Epochs, kind, out);
+        self.hand_out(self.segments.len() - 1, DiskOpPurpose::Epochs { trims }, kind, out);
     }
 
     fn take_segment_ops(
@@ -322,10 +323,21 @@ impl<M: ChunkAllocator> Log<M> {
 
     /// Requests a checkpoint that moves [`Log::recovery_point`] to the current end of the log.
     pub fn checkpoint(&mut self) {
-        // The file may still list the epochs of deleted segments, also if the log is idle.
-        self.checkpoints.epochs_trimmed |= self.checkpoints.epochs_failed;
         self.checkpoints.requested =
             self.checkpoints.recovery_point < self.end && self.failure.is_none();
+    }
+
+    /// Whether an op has failed that [`Log::retry`] repeats.
+    pub fn needs_retry(&self) -> bool {
+        self.awaits_checkpoint() || self.checkpoints.epochs_failed
+    }
+
+    /// Repeats the failed ops that cannot wait for the next regular checkpoint.
+    pub fn retry(&mut self) {
+        self.checkpoints.epochs_trimmed |= self.checkpoints.epochs_failed;
+        if self.awaits_checkpoint() {
+            self.checkpoint();
+        }
     }
 
     /// How many bytes of scanning after a crash a checkpoint would save. Returns `None` if the

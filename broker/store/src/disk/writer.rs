@@ -63,7 +63,7 @@ pub struct DiskWriter {
     candidates: Vec<LogKey>,
     /// Jobs that failed for lack of descriptors. The next tick retries them.
     retries: Vec<FailedJob>,
-    /// Logs that repeat a failed checkpoint at the next tick, such as followers that wait for it.
+    /// Logs that repeat a failed write at the next tick, such as followers that wait for it.
     checkpoint_retries: Vec<LogKey>,
 }
 
@@ -502,7 +502,7 @@ impl DiskWriter {
         }
         for log_key in self.checkpoint_retries.drain(..) {
             if let Some(replica) = cx.logs.get_mut(log_key) {
-                replica.partition.log.checkpoint();
+                replica.partition.log.retry();
                 cx.logs.touch(log_key);
             }
         }

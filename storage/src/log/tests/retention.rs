@@ -64,7 +64,7 @@ fn the_epochs_of_deleted_segments_are_written_again_after_a_failure() {
     bench.settle_failing(1);
     assert_eq!(bench.log().take_deleted_files().len(), 3, "the disk may need their space");
     assert!(bench.log().needs_retry());
-    bench.log().checkpoint();
+    bench.log().retry();
     bench.settle();
     assert!(!bench.log().needs_retry());
     assert_eq!(bench.file(Path::new(EPOCHS_NAME)), b"0\n1\n0 3\n");
