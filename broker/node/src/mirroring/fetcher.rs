@@ -1,8 +1,8 @@
 //! One connection to a broker of the source, with its fetch session (KIP-227).
 //!
 //! The fetcher asks again as soon as a response is appended, so the source sends the next one while
-//! this cluster stores and replicates the last. It never gets further ahead than that. So a first
-//! copy holds little memory, and goes only as fast as the disks and the followers allow.
+//! this cluster stores and replicates the last few megabytes. It never gets further ahead. So a
+//! first copy holds little memory, and goes only as fast as the disks and the followers allow.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -60,6 +60,9 @@ pub struct FetchLimits<'a> {
 /// The log ends that a response has led to, which are not known to be committed yet.
 struct UncommittedResponse {
     ends: Vec<(TopicPartition, i64)>,
+    /// What the response counts in the window. A small one counts as a full one from a nearby
+    /// source, which limits their number.
+    bytes: usize,
     /// From this time on, the other partitions go on without those that are still not committed.
     awaited_until: Instant,
 }
@@ -163,22 +166,29 @@ impl SourceFetcher {
             return self.connection.ask_metadata(cx, std::iter::empty());
         }
         let of_rate = limits.rate.map_or(usize::MAX, |rate| (rate / RESPONSES_PER_SECOND) as usize);
+        let window_bytes =
+            limits.memory_bytes.min(of_rate).clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX);
         let round_trip_ms = limits.round_trip.min(TIMEOUT).as_millis() as usize + 1;
-        let wanted = limits.memory_bytes.min(of_rate).min(round_trip_ms * RESPONSE_BYTES_PER_MS);
-        let bytes_max = wanted.clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX);
+        let bytes_max = window_bytes.min(round_trip_ms * RESPONSE_BYTES_PER_MS);
         let steady_ms = cx.reactor.steady_ms();
         let is_throttled =
             limits.rate.is_some_and(|rate| limits.throttle.is_exceeded(steady_ms, rate));
         let may_fetch = !is_throttled
-            && self.has_stored(cx, copied)
+            && self.has_stored(cx, copied, window_bytes)
             && cx.store().reclaim_for_records(bytes_max);
         if !may_fetch || !self.send(cx, copied, bytes_max) {
             self.recheck_at = Some(cx.reactor.now() + RECHECK);
         }
     }
 
-    /// Whether all responses but the last one are committed, or have been awaited long enough.
-    fn has_stored(&mut self, cx: &Context<'_>, copied: &CopiedPartitions) -> bool {
+    /// Whether all but the latest responses are committed, or have been awaited long enough. Those
+    /// are the last one, or several that have at most `window_bytes` together.
+    fn has_stored(
+        &mut self,
+        cx: &Context<'_>,
+        copied: &CopiedPartitions,
+        window_bytes: usize,
+    ) -> bool {
         while self.uncommitted.len() > 1 {
             let oldest = &mut self.uncommitted[0];
             while oldest
@@ -187,7 +197,8 @@ impl SourceFetcher {
                 .is_some()
             {}
             if !oldest.ends.is_empty() && cx.reactor.now() < oldest.awaited_until {
-                return false;
+                let bytes: usize = self.uncommitted.iter().map(|response| response.bytes).sum();
+                return bytes <= window_bytes;
             }
             self.uncommitted.pop_front();
         }
@@ -387,8 +398,11 @@ impl SourceFetcher {
                 ends.extend(end.map(|end| (topic_partition, end)));
             }
         }
-        self.uncommitted
-            .push_back(UncommittedResponse { ends, awaited_until: now + WRITE_WAIT_MAX });
+        self.uncommitted.push_back(UncommittedResponse {
+            ends,
+            bytes: bytes.max(RESPONSE_BYTES_PER_MS),
+            awaited_until: now + WRITE_WAIT_MAX,
+        });
 
         // A throttled response leaves out all partitions, also those that have news.
         if response.throttle_time_ms() <= 0 && self.confirm_at.is_none_or(|at| at <= now) {
