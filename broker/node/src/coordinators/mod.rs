@@ -610,7 +610,8 @@ impl Coordinators {
             let Some((_, commands)) = coordinator.held.pop_front() else { return };
 
             // The end of a rebalance answers thousands of members, each on its own socket.
-            let has_several = commands.len() > 1;
+            let is_response = |command: &&_| matches!(command, CoordinatorCommand::Respond { .. });
+            let has_several = commands.iter().filter(is_response).count() > 1;
             for command in commands {
                 match command {
                     CoordinatorCommand::Respond { to, response } if has_several => {

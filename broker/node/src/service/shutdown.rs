@@ -84,6 +84,7 @@ impl Shutdown {
         let unsent = cx.shared.answering.load(Ordering::Acquire) > 0
             || components.publisher.is_applying()
             || components.response_jobs.is_busy()
+            || components.coordinators.has_unsent()
             || cx.outbox.messages_held() > 0
             || clients
                 .connections()
