@@ -35,7 +35,7 @@ fn matching(
             entity_type: kind.into(),
             entity_name: name.map(String::from),
         });
-        let values = values.iter().map(|(key, &value)| ValueData { key: key.clone(), value });
+        let values = values.iter().map(|(key, &value)| ValueData { key: key.into(), value });
         EntryData { entity: entity.collect(), values: values.collect() }
     });
     DescribeClientQuotasResponse { entries: Some(entries.collect()), ..Default::default() }

@@ -320,7 +320,7 @@ pub fn find(name: &str) -> Option<&'static BrokerSetting> {
     BY_NAME.get(name).copied()
 }
 
-/// An index of a table of settings. To describe a broker takes about 3,000 lookups.
+/// An index of a table of settings. To describe a broker takes thousands of lookups.
 pub(crate) type SettingsByName = FxHashMap<&'static str, &'static BrokerSetting>;
 
 pub(crate) fn by_name(settings: &'static [BrokerSetting]) -> SettingsByName {

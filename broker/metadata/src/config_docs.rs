@@ -26,7 +26,7 @@ const TOPICS: &[(&str, &str)] = &[
     ("errors.deadletterqueue.group.enable",
      "Whether share groups may use this topic as their dead-letter topic."),
     ("file.delete.delay.ms",
-     "How long the files of a deleted segment stay on the disk before they are removed, in \
+     "How long the records of a deleted segment stay on the disk before they are removed, in \
       milliseconds."),
     ("flush.messages",
      "The broker flushes a partition when this many records are unflushed, and the batch that \

@@ -6,10 +6,11 @@
 //! synonyms while only `log.retention.hours` is set, although that value applies.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use rustc_hash::FxHashMap;
 
-use crate::broker_config::BrokerSetting;
+use crate::broker_config::{BrokerSetting, ConfigUpdateMode, SettingsByName};
 use crate::config_value::ConfigType;
 use crate::image::{Configs, RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::topic_config::{ConfigSource, ConfigSources};
@@ -203,14 +204,18 @@ impl ConfigSources<'_> {
     /// listener's TLS and SASL that it was started with, and any others that were set dynamically.
     pub fn describe_broker(&self, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
         let dynamic = self.all_dynamic();
-        let all = broker_config::SETTINGS.iter().chain(unused_config::SETTINGS).map(|it| it.name);
         // Kafka lists a throttle only while it is set, and tools rely on that.
+        let all = SORTED_BROKER_SETTINGS.iter().copied();
         let served = all.filter(|it| !is_throttle(it) || self.broker_value(it).is_some());
         let set = dynamic.into_iter().flatten().flat_map(|configs| configs.keys());
         let security = self.statics.keys().filter(|name| is_for_security(name));
-        let names: BTreeSet<&str> = served.chain(set.chain(security).map(String::as_str)).collect();
-        let names = names.into_iter().filter(|name| wanted.has(name));
+        let names = served.chain(set.chain(security).map(String::as_str));
+        let mut names = Vec::from_iter(names.filter(|name| wanted.has(name)));
+        // This sort takes linear time if only a few names follow a sorted run.
+        names.sort();
+        names.dedup();
         names
+            .into_iter()
             .map(|name| self.broker_entry(name, self.broker_synonyms(dynamic, name), wanted))
             .collect()
     }
@@ -234,26 +239,37 @@ impl ConfigSources<'_> {
         wanted: &RequestedConfigs<'_>,
     ) -> ConfigEntry {
         let own = synonyms.iter().find(|synonym| synonym.name == name);
+        let kind = kind_of(name);
         ConfigEntry {
             name: name.to_string(),
             value: own.and_then(|synonym| synonym.value.clone()),
             read_only: match broker_config::find(name) {
-                Some(_) => broker_config::is_static(name),
+                Some(setting) => setting.mode == ConfigUpdateMode::Static,
                 None => unused_config::dynamic(name).is_none(),
             },
             source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
-            is_sensitive: is_secret(name),
+            is_sensitive: !kind.is_some_and(|kind| is_shown(name, kind)),
             synonyms,
-            config_type: kind_of(name).map_or(0, ConfigType::config_type),
+            config_type: kind.map_or(0, ConfigType::config_type),
             documentation: wanted
                 .documentation(|| config_docs::of_broker(name).or_else(|| note_on_effect(name))),
         }
     }
 }
 
+/// The names of all broker settings, whether Ringlog uses them or not.
+static SORTED_BROKER_SETTINGS: LazyLock<BTreeSet<&str>> =
+    LazyLock::new(|| all_broker_settings().map(|setting| setting.name).collect());
+
+fn all_broker_settings() -> impl DoubleEndedIterator<Item = &'static BrokerSetting> {
+    broker_config::SETTINGS.iter().chain(unused_config::SETTINGS)
+}
+
 /// The broker setting of that name, whether Ringlog uses it or not.
 fn find(name: &str) -> Option<&'static BrokerSetting> {
-    broker_config::find(name).or_else(|| unused_config::find(name))
+    static BY_NAME: LazyLock<SettingsByName> =
+        LazyLock::new(|| all_broker_settings().rev().map(|it| (it.name, it)).collect());
+    BY_NAME.get(name).copied()
 }
 
 fn kind_of(name: &str) -> Option<ConfigType> {
@@ -275,7 +291,11 @@ fn note_on_effect(name: &str) -> Option<String> {
 /// The type of a broker setting, or `None` if its value must be hidden. Passwords are hidden, and
 /// so are unknown settings and URLs, which could contain passwords.
 fn shown_kind(name: &str) -> Option<ConfigType> {
-    kind_of(name).filter(|kind| *kind != ConfigType::Password && !name.ends_with(".url"))
+    kind_of(name).filter(|kind| is_shown(name, *kind))
+}
+
+fn is_shown(name: &str, kind: ConfigType) -> bool {
+    kind != ConfigType::Password && !name.ends_with(".url")
 }
 
 /// Whether a node keeps this setting of its configuration only for DescribeConfigs.

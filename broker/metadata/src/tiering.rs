@@ -37,6 +37,13 @@ pub fn is_enabled(image: &MetadataImage, topic: &str) -> bool {
     image.topic_config(topic, "remote.storage.enable").is_some_and(is_true)
 }
 
+/// Whether [`is_enabled`] or [`is_given_up`] can hold for any topic. This reads an index, and not
+/// the topics.
+pub fn is_configured(image: &MetadataImage) -> bool {
+    let settings = ["remote.storage.enable", "remote.log.delete.on.disable"];
+    settings.iter().any(|setting| image.topic_config_values(setting).any(is_true))
+}
+
 /// Checks that the topic's tiering may become what the settings `next` say.
 ///
 /// # Errors

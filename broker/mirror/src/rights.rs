@@ -145,7 +145,8 @@ fn quotas(cluster: &mut impl Cluster) -> Result<Quotas> {
     for entry in response.entries.unwrap_or_default() {
         let parts = entry.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref()));
         let entity = QuotaEntity::new(parts);
-        quotas.extend(entry.values.into_iter().map(|it| ((entity.clone(), it.key), it.value)));
+        quotas
+            .extend(entry.values.into_iter().map(|it| ((entity.clone(), it.key.into()), it.value)));
     }
     Ok(quotas)
 }

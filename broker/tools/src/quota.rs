@@ -254,7 +254,7 @@ pub fn describe(
     for entry in response.entries.unwrap_or_default() {
         let parts = entry.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref()));
         let entity = QuotaEntity::new(parts);
-        found.extend(entry.values.into_iter().map(|it| (entity.clone(), it.key, it.value)));
+        found.extend(entry.values.into_iter().map(|it| (entity.clone(), it.key.into(), it.value)));
     }
     Ok(found)
 }

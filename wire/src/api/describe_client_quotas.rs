@@ -3,6 +3,7 @@
 //! KIP-546.  v1: flexible.
 
 use super::Api;
+use crate::CompactString;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
@@ -65,7 +66,7 @@ messages! {
     /// One part of an entity.
     EntityData, flexible 1 {
         /// The entity type: `user`, `client-id` or `ip`.
-        entity_type: String => 0+;
+        entity_type: CompactString => 0+;
         /// The name; null is the default entity of the type.
         entity_name: Option<String> => 0+, null 0+, default Some(String::new());
     }
@@ -73,7 +74,7 @@ messages! {
     /// A quota.
     ValueData, flexible 1 {
         /// The quota's name, such as `producer_byte_rate`.
-        key: String => 0+;
+        key: CompactString => 0+;
         /// The limit, in the quota's own unit.
         value: f64 => 0+;
     }

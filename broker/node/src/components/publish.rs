@@ -116,8 +116,11 @@ impl MetadataPublisher {
         let reconfigured = reconfigured_topics(cx, delta);
         // These topics get their new roles in this turn, so their settings cannot wait.
         let changed = BTreeSet::from_iter(delta.changed_topics().map(|(topic, _)| topic.id));
+        let has_tiering = tiering::is_configured(&delta.old) || tiering::is_configured(&delta.new);
         for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {
-            if changed.contains(&topic.id) || needs_settings_at_once(delta, &topic.name) {
+            if changed.contains(&topic.id)
+                || needs_settings_at_once(delta, &topic.name, has_tiering)
+            {
                 refresh_topic(cx, topic.id);
             } else {
                 self.outdated.push(topic.id);
@@ -236,12 +239,12 @@ fn reconfigured_topics(cx: &Context<'_>, delta: &MetadataDelta) -> BTreeSet<Uuid
 }
 
 /// Whether something else that the delta changes relies on the new settings of `topic`.
-fn needs_settings_at_once(delta: &MetadataDelta, topic: &str) -> bool {
+fn needs_settings_at_once(delta: &MetadataDelta, topic: &str, has_tiering: bool) -> bool {
     // No other topic may become more durable than the coordinators' logs.
     CoordinatorKind::of_topic(topic).is_some()
         // A tiered replica acts on its settings and the image together.
-        || tiering::is_enabled(&delta.old, topic)
-        || tiering::is_enabled(&delta.new, topic)
+        || (has_tiering && tiering::is_enabled(&delta.old, topic))
+        || (has_tiering && tiering::is_enabled(&delta.new, topic))
         // The mirror lets go of a promoted topic when it sees that the topic takes writes.
         || (!delta.new.is_read_only(topic) && delta.old.is_read_only(topic))
 }

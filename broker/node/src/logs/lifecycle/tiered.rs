@@ -53,6 +53,9 @@ impl LogManager {
     /// Follows the topics for which `delta` switches tiered storage on or off. A broker that cannot
     /// read their remote segments closes their logs, and opens them when the segments are given up.
     pub fn apply_tiering(&mut self, cx: &mut Context<'_>, delta: &MetadataDelta) {
+        if !tiering::is_configured(&delta.old) && !tiering::is_configured(&delta.new) {
+            return;
+        }
         for (_, name) in delta.changed_configs().iter().filter(|(kind, _)| *kind == RESOURCE_TOPIC)
         {
             let Some(topic) = cx.metadata.topics.named(name).map(Arc::clone) else { continue };
