@@ -267,6 +267,7 @@ fn all_broker_settings() -> impl DoubleEndedIterator<Item = &'static BrokerSetti
 
 /// The broker setting of that name, whether Ringlog uses it or not.
 fn find(name: &str) -> Option<&'static BrokerSetting> {
+    // If both tables have a name, the entry that is inserted last stays.
     static BY_NAME: LazyLock<SettingsByName> =
         LazyLock::new(|| all_broker_settings().rev().map(|it| (it.name, it)).collect());
     BY_NAME.get(name).copied()
