@@ -44,9 +44,7 @@ fn by_default_segments_expire_after_seven_days_and_their_files_wait() {
     }
     await_start(&mut client, &topic, 2);
     assert_eq!(client.fetch(&topic, 0, 1).error_code, ErrorCode::OffsetOutOfRange);
-    eventually("three renamed files of each segment", || {
-        (deleted_files(&broker) == 6).then_some(())
-    });
+    eventually("the renamed log of each segment", || (deleted_files(&broker) == 2).then_some(()));
     let deleted = scrape_fresh(&broker).sum("ringlog_retention_deleted_segments_total", &[]);
     assert_eq!(deleted, 2.0);
     let broker = broker.restart();
