@@ -134,8 +134,8 @@ fn features() -> Result<String, Failure> {
     let mut text = format!(
         "{} of the {} cases also run on Kafka. Ringlog needs at most half of Kafka's CPU time in \
          {} of them, and more than Kafka in {}. The median ratio is {}.\nIn {} cases, ten times \
-         the size costs over 12 times the time or the memory. During {} cases, a producer on the \
-         same shard has a p99 above 20 ms.\n\n",
+         the size costs over 12 times the time or the memory. During {} of the cases, a producer \
+         on the same shard has a p99 above 20 ms.\n\n",
         compared.len(),
         rows.len(),
         compared.len() - misses(&["ratio"]),
