@@ -172,7 +172,7 @@ struct RecoveryCheckpoints {
     epochs_trimmed: bool,
     /// Whether `leader-epoch-checkpoint` is being written.
     epochs_in_flight: bool,
-    /// The write that was to take those earlier epochs out of the file has failed.
+    /// The file may still list the epochs of deleted segments, because its last write has failed.
     epochs_failed: bool,
 }
 

@@ -204,8 +204,8 @@ impl ConfigSources<'_> {
     /// listener's TLS and SASL that it was started with, and any others that were set dynamically.
     pub fn describe_broker(&self, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
         let dynamic = self.all_dynamic();
-        // Kafka lists a throttle only while it is set, and tools rely on that.
         let all = SORTED_BROKER_SETTINGS.iter().copied();
+        // Kafka lists a throttle only while it is set, and tools rely on that.
         let served = all.filter(|it| !is_throttle(it) || self.broker_value(it).is_some());
         let set = dynamic.into_iter().flatten().flat_map(|configs| configs.keys());
         let security = self.statics.keys().filter(|name| is_for_security(name));
@@ -267,7 +267,7 @@ fn all_broker_settings() -> impl DoubleEndedIterator<Item = &'static BrokerSetti
 
 /// The broker setting of that name, whether Ringlog uses it or not.
 fn find(name: &str) -> Option<&'static BrokerSetting> {
-    // If both tables have a name, the entry that is inserted last stays.
+    // The order is reversed so that a used setting replaces an unused one of the same name.
     static BY_NAME: LazyLock<SettingsByName> =
         LazyLock::new(|| all_broker_settings().rev().map(|it| (it.name, it)).collect());
     BY_NAME.get(name).copied()

@@ -152,8 +152,8 @@ impl<M: ChunkAllocator> Log<M> {
     }
 }
 
-/// Takes the leader epochs of retired segments out of their file, if a crash has prevented that.
-/// Call this before the `.deleted` files are removed, because only those show that the segments
+/// Removes the epochs of retired segments from `leader-epoch-checkpoint`, where a crash can leave
+/// them. Call this before the `.deleted` files are removed. Only those files show that the segments
 /// were neither lost nor moved to a bucket.
 pub(super) fn trim_epochs_file(
     disk: &mut dyn Disk,

@@ -381,8 +381,8 @@ impl<M: ChunkAllocator> Log<M> {
         }
     }
 
-    /// Removes the snapshot that a failed checkpoint may have left, unless the one at `newest` has
-    /// taken its name.
+    /// Removes the snapshot that a failed checkpoint may have left. It stays if its offset is
+    /// `newest`, because a later snapshot then has the same file name.
     pub(super) fn remove_failed_snapshot(&mut self, newest: i64) {
         if let Some(offset) = self.checkpoints.failed_at.take()
             && offset != newest
@@ -426,8 +426,9 @@ fn recovery_point_files<W>(
     DiskOpKind::Files(indexes.chain([FileStep::SyncDir, snapshot, FileStep::SyncDir]).collect())
 }
 
-/// The steps that give a segment its final indexes. One whose records are deleted already gets only
-/// the index that recovery cannot rebuild. It loses the others, because they would be outdated.
+/// The steps that give a segment its final indexes. If its records are deleted already, only the
+/// transaction index is written, because recovery can rebuild the other two. Their files from an
+/// earlier checkpoint are outdated, so they are removed.
 fn sealed_indexes<C: Chunk>(
     segment: &Segment<C>,
     is_deleted: bool,

@@ -156,7 +156,7 @@ pub struct Coordinators {
     requests: VecDeque<(Instant, RequestTicket, CoordinatorEvent)>,
     /// The lists that wait for their turn, and other requests that visit the whole state.
     lists: VecDeque<(RequestTicket, CoordinatorEvent)>,
-    /// The responses to whole groups for which the last turn had no time.
+    /// Responses that wait for a later turn, because their decision has answered many members.
     unsent: VecDeque<(ShardId, BusMessage)>,
     /// The metadata offset of the last change to any topic.
     topics_version: i64,

@@ -40,8 +40,8 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(250);
 /// milliseconds.
 const RESPONSE_BYTES_MIN: usize = 16 << 10;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
-/// A response may have this many bytes for each millisecond of the round trip that has begun. A
-/// nearby source answers all fetchers within one turn, so large responses would only add up.
+/// A response may have this many bytes for each millisecond of the round trip, rounded up. A nearby
+/// source answers all fetchers within one turn, and large responses would make that turn long.
 const RESPONSE_BYTES_PER_MS: usize = 512 << 10;
 /// With a limit for the rate, a response has at most the bytes of 1/8 of a second.
 const RESPONSES_PER_SECOND: i64 = 8;
@@ -60,8 +60,8 @@ pub struct FetchLimits<'a> {
 /// The log ends that a response has led to, which are not known to be committed yet.
 struct UncommittedResponse {
     ends: Vec<(TopicPartition, i64)>,
-    /// What the response counts in the window. A small one counts as a full one from a nearby
-    /// source, which limits their number.
+    /// The bytes of its records, but at least [`RESPONSE_BYTES_PER_MS`]. That minimum limits how
+    /// many small responses can be uncommitted.
     bytes: usize,
     /// From this time on, the other partitions go on without those that are still not committed.
     awaited_until: Instant,
@@ -181,8 +181,8 @@ impl SourceFetcher {
         }
     }
 
-    /// Whether all but the latest responses are committed, or have been awaited long enough. Those
-    /// are the last one, or several that have at most `window_bytes` together.
+    /// Whether the next fetch may be sent. One response may be uncommitted, or several that have at
+    /// most `window_bytes` together. A response that was awaited long enough no longer counts.
     fn has_stored(
         &mut self,
         cx: &Context<'_>,
