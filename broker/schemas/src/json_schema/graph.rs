@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
-use boon::Draft;
+use jsonschema::Draft;
 use percent_encoding::percent_decode_str;
 use regex_syntax::ast::ErrorKind::{ClassUnclosed, GroupUnclosed, GroupUnopened};
 use regex_syntax::ast::parse::Parser;
@@ -18,6 +18,14 @@ use crate::format::{InvalidInput, invalid};
 
 /// The address of a schema that has no `$id`.
 pub(super) const MAIN_URL: &str = "registry:///";
+
+/// The draft that a document names. Without a known one it is draft 7, as in Confluent's registry.
+pub(super) fn draft_of(document: &Value) -> Draft {
+    match Draft::Draft7.detect(document) {
+        Draft::Unknown => Draft::Draft7,
+        draft => draft,
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct NodeId(usize);
@@ -234,7 +242,7 @@ struct GraphLoader<'a> {
 
 impl<'a> GraphLoader<'a> {
     fn document(&mut self, value: &'a Value, url: Url, name: &str) -> Result<NodeId, InvalidInput> {
-        let draft = value["$schema"].as_str().and_then(Draft::from_url).unwrap_or(Draft::V7);
+        let draft = draft_of(value);
         let place = JsonLocation { value, path: format!("{name}#"), base: url.clone(), draft };
         self.documents.insert(url.clone(), value.clone());
         self.named.insert(url, place.clone());
@@ -293,7 +301,7 @@ impl<'a> GraphLoader<'a> {
             parts.push(node);
         }
         // Up to draft 7, the keywords beside a `$ref` mean nothing.
-        if parts.is_empty() || place.draft > Draft::V7 {
+        if parts.is_empty() || place.draft > Draft::Draft7 {
             let constraints = self.constraints(&place)?;
             parts.extend(constraints.into_iter().map(|it| self.add(it)));
         }
@@ -308,7 +316,7 @@ impl<'a> GraphLoader<'a> {
 
     /// Notes the names by which a `$ref` can reach a schema. An `$id` also becomes its base.
     fn note_names(&mut self, place: &mut JsonLocation<'a>) {
-        let id = place.value[if place.draft == Draft::V4 { "id" } else { "$id" }].as_str();
+        let id = place.value[if place.draft == Draft::Draft4 { "id" } else { "$id" }].as_str();
         let id = id.map(|it| it.trim_end_matches('#').to_string());
         let anchors = ["$anchor", "$dynamicAnchor"]
             .map(|keyword| place.value[keyword].as_str().map(|it| format!("#{it}")));

@@ -1,7 +1,7 @@
 //! JSON Schema, from draft 4 to 2020-12. The default is draft 7, as in Confluent's registry.
 //!
-//! `graph` decides whether a schema is valid. The library `boon` only validates data, because it
-//! refuses schemas that clients use, such as those with a look-ahead in a pattern.
+//! `graph` decides whether a schema is valid, so that a new release of the library changes nothing
+//! about stored schemas. The library only validates data.
 //!
 //! Invariant: a `$ref` leads only to the schema itself or to its references. Nothing is fetched.
 
@@ -9,17 +9,16 @@ mod compatibility;
 mod graph;
 #[cfg(test)]
 mod tests;
+mod validator;
 
 use std::cell::OnceCell;
 
-use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader};
 use ringlog_registry::{ResolvedSchema, SchemaTexts};
-use serde_json::Value;
 
-use self::graph::{MAIN_URL, SchemaGraph};
+use self::graph::SchemaGraph;
+use self::validator::JsonValidator;
 use crate::format::{
-    Converter, Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid,
-    texts_with_one_meaning,
+    Converter, Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, texts_with_one_meaning,
 };
 use crate::json;
 use crate::tree::Json;
@@ -59,39 +58,9 @@ impl SchemaCodec for JsonSchema {
         let validator = self.validator.get_or_init(|| JsonValidator::new(&self.graph));
         let validator = validator.as_ref().map_err(InvalidInput::clone)?;
         Ok(Box::new(|text, out| {
-            let value: Value = serde_json::from_slice(text)?;
-            validator.schemas.validate(&value, validator.main).map_err(|error| {
-                let causes: Vec<_> = error.causes.iter().map(ToString::to_string).collect();
-                on_one_line(&causes.join("; "))
-            })?;
+            validator.check(text)?;
             out.extend_from_slice(text);
             Ok(())
         }))
     }
-}
-
-struct JsonValidator {
-    schemas: Schemas,
-    main: SchemaIndex,
-}
-
-impl JsonValidator {
-    fn new(graph: &SchemaGraph) -> Result<JsonValidator, InvalidInput> {
-        let mut compiler = Compiler::new();
-        compiler.set_default_draft(Draft::V7);
-        // The default loader reads files. This one knows no scheme.
-        compiler.use_loader(Box::new(SchemeUrlLoader::new()));
-        for (url, document) in &graph.documents {
-            compiler.add_resource(url.as_str(), document.clone()).map_err(InvalidInput::new)?;
-        }
-        let mut schemas = Schemas::new();
-        let main = compiler.compile(MAIN_URL, &mut schemas).map_err(|error| {
-            on_one_line(&format!("the validator does not support this schema: {error:#}"))
-        })?;
-        Ok(JsonValidator { schemas, main })
-    }
-}
-
-fn on_one_line(reason: &str) -> InvalidInput {
-    invalid!("{}", reason.lines().map(str::trim).collect::<Vec<_>>().join(" "))
 }

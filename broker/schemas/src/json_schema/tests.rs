@@ -1,5 +1,5 @@
 use ringlog_registry::SchemaFormat;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::{resolved, rule_table};
@@ -77,7 +77,7 @@ fn references_are_compared_and_validate_data() {
         assert_eq!(integer.check(&number)[0].path, "$[]");
         assert_eq!(number.encode("[1.50]", None).unwrap(), b"[1.50]");
         let reason = integer.encode("[1.50]", None).unwrap_err().to_string();
-        assert!(reason.contains("'/0': want integer"), "{reason}");
+        assert!(reason.contains(r#"'/0': the value is not of type "integer""#), "{reason}");
     }
 }
 
@@ -112,13 +112,35 @@ fn invalid_schemas_are_refused() {
 }
 
 #[test]
-fn the_validator_reads_no_file_and_skips_no_pattern() {
-    for (text, words) in [
-        (r#"{"$schema": "file:///etc/passwd"}"#, "unsupported scheme"),
-        (r#"{"pattern": "(?!a)"}"#, "does not support this schema"),
+fn the_validator_reads_no_file() {
+    let unknown_draft = schema(r#"{"$schema": "file:///etc/passwd", "type": "string"}"#);
+    assert!(unknown_draft.encode(r#""a""#, None).is_ok());
+    assert!(unknown_draft.encode("1", None).is_err());
+    let latest = "https://json-schema.org/draft/2020-12/schema";
+    let dynamic = json!({"$schema": latest, "$dynamicRef": "file:///etc/passwd"});
+    let reason = schema(&dynamic.to_string()).encode("1", None).unwrap_err().to_string();
+    assert!(reason.contains("does not support this schema"), "{reason}");
+    assert!(!reason.contains("line 1"), "the file was parsed: {reason}");
+}
+
+#[test]
+fn data_is_judged_by_the_draft_of_its_schema() {
+    let draft_4 = r##""$schema": "http://json-schema.org/draft-04/schema#""##;
+    let latest = r#""$schema": "https://json-schema.org/draft/2020-12/schema""#;
+    for (keywords, valid, invalid) in [
+        (r#""pattern": "^(?!a)""#.into(), r#""b""#, r#""a""#),
+        (r#""format": "date""#.into(), r#""2027-01-31""#, r#""2027-02-31""#),
+        (r#""type": "string", "contentEncoding": "base64""#.into(), r#""!""#, "1"),
+        (r#""type": "string", "contentMediaType": "application/json""#.into(), r#""{""#, "1"),
+        (r#""items": [{"type": "null"}]"#.into(), "[null, 1]", "[1]"),
+        (r#""required": ["a"]"#.into(), r#"{"\u0061": 1}"#, r#"{"a": 1} x"#),
+        (format!(r#"{draft_4}, "minimum": 1, "exclusiveMinimum": true"#), "2", "1"),
+        (format!(r#"{latest}, "type": "string", "format": "date""#), r#""x""#, "1"),
+        (format!(r#"{latest}, "prefixItems": [true], "items": false"#), "[1]", "[1, 2]"),
     ] {
-        let reason = schema(text).encode("1", None).unwrap_err().to_string();
-        assert!(reason.contains(words), "{reason}");
+        let schema = schema(&format!("{{{keywords}}}"));
+        assert_eq!(schema.encode(valid, None).unwrap(), valid.as_bytes(), "{keywords}");
+        assert!(schema.encode(invalid, None).is_err(), "{keywords}");
     }
 }
 

@@ -3,14 +3,11 @@
 //! The data begins with the path to its message type: a count and that many indexes, all as zigzag
 //! varints. Each index selects a nested type, and an empty path stands for the file's first type.
 
-use std::collections::HashSet;
-
-use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{decode_varint, encode_varint};
-use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, Value};
+use prost_reflect::{FileDescriptor, MessageDescriptor};
 
 use super::layout::Layouts;
-use super::{ProtobufSchema, decimals, decode};
+use super::{ProtobufSchema, decimals, decode, encode};
 use crate::format::{Converter, InvalidInput, SchemaCodec, invalid};
 use crate::json;
 use crate::tree::Json;
@@ -44,34 +41,22 @@ impl SchemaCodec for ProtobufSchema {
             None => kinds.next().ok_or_else(|| invalid!("the schema has no message type"))?,
         };
         let has_decimals = decimals::is_known(&file);
-        let has_required = has_required_fields(&kind);
+        let layouts = self.layouts.get_or_init(|| Layouts::new(file.parent_pool()));
+        let layout = layouts.of(&kind);
         let path = path_of(&kind);
         Ok(Box::new(move |text, out| {
-            let message = parse(&kind, has_decimals, text)?;
+            json::check_limits(text)?;
+            let mut converted = Vec::new();
+            if has_decimals {
+                let mut tree = tree_of(text)?;
+                decimals::convert(&mut tree, &kind, decimals::from_digits)?;
+                json::append(&mut converted, &tree)?;
+            }
+            let text = str::from_utf8(if has_decimals { &converted } else { text });
             out.extend_from_slice(&path);
-            message.encode_raw(out);
-            if has_required { check_required(&Value::Message(message)) } else { Ok(()) }
+            encode::from_json(layouts, layout, text.map_err(InvalidInput::new)?, out)
         }))
     }
-}
-
-fn parse(
-    kind: &MessageDescriptor,
-    has_decimals: bool,
-    text: &[u8],
-) -> Result<DynamicMessage, InvalidInput> {
-    json::check_limits(text)?;
-    let mut converted = Vec::new();
-    if has_decimals {
-        let mut tree = tree_of(text)?;
-        decimals::convert(&mut tree, kind, decimals::from_digits)?;
-        json::append(&mut converted, &tree)?;
-    }
-    let text = if has_decimals { &converted } else { text };
-    let mut input = serde_json::Deserializer::from_slice(text);
-    let message = DynamicMessage::deserialize(kind.clone(), &mut input)?;
-    input.end()?;
-    Ok(message)
 }
 
 fn tree_of(text: &[u8]) -> Result<Json, InvalidInput> {
@@ -122,38 +107,4 @@ fn path_of(kind: &MessageDescriptor) -> Vec<u8> {
         encode_varint(2 * number, &mut path);
     }
     path
-}
-
-/// Whether a message of this kind, or any message inside it, can have a `required` field.
-fn has_required_fields(kind: &MessageDescriptor) -> bool {
-    let mut seen = HashSet::new();
-    let mut kinds = vec![kind.clone()];
-    while let Some(kind) = kinds.pop() {
-        if !seen.insert(kind.full_name().to_string()) {
-            continue;
-        }
-        for field in kind.fields() {
-            if field.is_required() {
-                return true;
-            }
-            kinds.extend(field.kind().as_message().cloned());
-        }
-    }
-    false
-}
-
-/// The library encodes a message that lacks a `required` field, but consumers refuse it.
-fn check_required(value: &Value) -> Result<(), InvalidInput> {
-    match value {
-        Value::Message(message) => {
-            let kind = message.descriptor();
-            match kind.fields().find(|it| it.is_required() && !message.has_field(it)) {
-                Some(field) => Err(invalid!("the required field {} is missing", field.full_name())),
-                None => message.fields().try_for_each(|(_, value)| check_required(value)),
-            }
-        }
-        Value::List(items) => items.iter().try_for_each(check_required),
-        Value::Map(map) => map.values().try_for_each(check_required),
-        _ => Ok(()),
-    }
 }

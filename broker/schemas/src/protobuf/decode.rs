@@ -287,9 +287,7 @@ impl Serialize for Item<'_> {
             },
             Kind::String => out.serialize_str(str::from_utf8(bytes).map_err(Error::custom)?),
             Kind::Bytes => out.serialize_bytes(bytes),
-            Kind::Enum(kind) if kind.full_name() == "google.protobuf.NullValue" => {
-                out.serialize_none()
-            }
+            Kind::Enum(_) if layout.has_null_value => out.serialize_none(),
             Kind::Enum(kind) if values.is_empty() => out.serialize_str(kind.default_value().name()),
             Kind::Enum(kind) => match kind.get_value(bits as i32) {
                 Some(value) => out.serialize_str(value.name()),

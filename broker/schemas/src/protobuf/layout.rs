@@ -1,10 +1,11 @@
-//! The message types of a schema as plain tables for the decoder. The library's descriptors count
-//! references at each step, which takes longer than decoding a field.
+//! The message types of a schema as plain tables for the decoder and the encoder. The library's
+//! descriptors count references at each step, which takes longer than converting a field.
 
 use std::collections::HashMap;
 
 use prost_reflect::prost::encoding::WireType;
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
+use rustc_hash::FxHashMap;
 
 /// The package of the types that have a form of their own in JSON.
 const WELL_KNOWN_PACKAGE: &str = "google.protobuf";
@@ -20,6 +21,10 @@ pub(super) struct MessageLayout {
     pub form: JsonForm,
     /// The fields and the extensions, in the order of their numbers.
     pub fields: Vec<FieldLayout>,
+    /// The index of a field in `fields`, by each name that JSON may give it.
+    pub index_by_name: FxHashMap<String, usize>,
+    /// The indexes of the `required` fields.
+    pub required: Vec<usize>,
     /// How many `oneof`s have several fields.
     pub oneof_count: usize,
 }
@@ -43,6 +48,10 @@ pub(super) struct FieldLayout {
     /// The wire type of one value.
     pub wire_type: WireType,
     pub cardinality: Cardinality,
+    /// Whether a list is written as one occurrence with all of its numbers.
+    pub is_packed: bool,
+    /// Whether `null` is a value of the field's type. Otherwise it leaves the field unset.
+    pub has_null_value: bool,
     /// Whether the JSON has the field's default if the data lacks the field.
     pub shows_default: bool,
     /// Which of the message's `oneof`s with several fields it belongs to.
@@ -91,6 +100,8 @@ fn layout(descriptor: MessageDescriptor, index_by_name: &HashMap<String, usize>)
                 } else {
                     Cardinality::Single
                 },
+                is_packed: $field.is_packed(),
+                has_null_value: has_null_value(&$field.kind()),
                 shows_default: false,
                 oneof: None,
             }
@@ -110,8 +121,27 @@ fn layout(descriptor: MessageDescriptor, index_by_name: &HashMap<String, usize>)
         fields.push(field_layout!(extension, extension.json_name()));
     }
     fields.sort_by_key(|field| field.number);
+
+    let index_of = |number| fields.partition_point(|field| field.number < number);
+    let names = fields.iter().map(|field| field.name.clone());
+    let mut index_by_name: FxHashMap<String, usize> = names.zip(0..).collect();
+    let mut required = Vec::new();
+    for field in descriptor.fields() {
+        index_by_name.insert(field.json_name().to_string(), index_of(field.number()));
+        if field.is_required() {
+            required.push(index_of(field.number()));
+        }
+    }
     let form = json_form(&descriptor, &fields);
-    MessageLayout { descriptor, form, fields, oneof_count: oneofs.len() }
+    MessageLayout { descriptor, form, fields, index_by_name, required, oneof_count: oneofs.len() }
+}
+
+fn has_null_value(kind: &Kind) -> bool {
+    match kind {
+        Kind::Message(kind) => kind.full_name() == "google.protobuf.Value",
+        Kind::Enum(kind) => kind.full_name() == "google.protobuf.NullValue",
+        _ => false,
+    }
 }
 
 fn json_form(descriptor: &MessageDescriptor, fields: &[FieldLayout]) -> JsonForm {

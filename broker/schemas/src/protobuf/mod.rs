@@ -14,11 +14,13 @@ mod compatibility;
 mod data;
 mod decimals;
 mod decode;
+mod encode;
 mod file;
 mod layout;
 mod link;
 mod options;
 mod print;
+mod scalar;
 #[cfg(test)]
 mod tests;
 mod types;

@@ -348,8 +348,73 @@ fn random_data(random: &mut fastrand::Rng, kind: &MessageDescriptor, depth: u32)
     data
 }
 
+fn json_of_library(kind: &MessageDescriptor, data: &[u8]) -> Value {
+    let mut json = serde_json::Serializer::new(Vec::new());
+    let message = DynamicMessage::decode(kind.clone(), data).unwrap();
+    message.serialize_with_options(&mut json, &decode::LIBRARY_OPTIONS).unwrap();
+    serde_json::from_slice(&json.into_inner()).unwrap()
+}
+
+const JSON_FORMS: &str = "import 'google/protobuf/struct.proto';
+    message M {
+        int32 the_int = 1; uint64 big = 2; float real = 3; bytes raw = 4; E choice = 5;
+        optional int32 maybe = 6; repeated sint32 packed = 7; map<bool, int32> flags = 8;
+        repeated int32 loose = 9 [packed = false]; google.protobuf.Value any = 10;
+        repeated google.protobuf.NullValue nulls = 11; oneof o { int32 x = 12; int32 y = 13; }
+        int64 long = 14; M inner = 15;
+        enum E { ZERO = 0; ONE = 1; }
+    }";
+
 #[test]
-fn over_many_seeds_data_is_decoded_as_by_the_library() {
+fn each_form_of_the_json_mapping_has_its_bytes() {
+    let schema = schema(JSON_FORMS);
+    for (json, data) in [
+        (r#"{"theInt": "7"}"#, &b"\x08\x07"[..]),
+        (r#"{"the_int": 1e2, "big": "300"}"#, b"\x08\x64\x10\xac\x02"),
+        (r#"{"big": 1, "the_int": 2, "theInt": 3}"#, b"\x08\x03\x10\x01"),
+        (r#"{"the_int": 2, "the_int": 0}"#, b""),
+        (r#"{"the_int": 0, "raw": "", "choice": "ZERO", "packed": [], "inner": null}"#, b""),
+        (r#"{"maybe": 0, "inner": {}}"#, b"\x30\0\x7a\0"),
+        (r#"{"real": -0.0}"#, b"\x1d\0\0\0\x80"),
+        (r#"{"real": 3.4028235e38}"#, b"\x1d\xff\xff\x7f\x7f"),
+        (r#"{"real": "-Infinity"}"#, b"\x1d\0\0\x80\xff"),
+        (r#"{"raw": "-_8"}"#, b"\x22\x02\xfb\xff"),
+        (r#"{"raw": "+/8=", "choice": 5}"#, b"\x22\x02\xfb\xff\x28\x05"),
+        (r#"{"packed": [-1, "1"], "loose": [0, 1]}"#, b"\x3a\x02\x01\x02\x48\0\x48\x01"),
+        (r#"{"flags": {"false": 0}}"#, b"\x42\x04\x08\0\x10\0"),
+        (r#"{"any": null, "nulls": [null]}"#, b"\x52\x02\x08\0\x5a\x01\0"),
+        (r#"{"x": null, "y": 0}"#, b"\x68\0"),
+    ] {
+        assert_eq!(schema.encode(json, None).unwrap()[1..], *data, "{json}");
+    }
+}
+
+#[test]
+fn json_that_would_lose_something_is_refused() {
+    let schema = schema(JSON_FORMS);
+    for (json, words) in [
+        (r#"{"the_int": 2147483648}"#, "the type int32 for the field the_int"),
+        (r#"{"the_int": 1.5}"#, "the field the_int"),
+        (r#"{"the_int": true}"#, "the field the_int"),
+        (r#"{"big": -1}"#, "the field big"),
+        (r#"{"big": 18446744073709551616}"#, "the field big"),
+        (r#"{"long": -9223372036854775809}"#, "the field long"),
+        (r#"{"real": 1e39}"#, "the field real"),
+        (r#"{"real": "1e999"}"#, "the field real"),
+        (r#"{"raw": "!"}"#, "the field raw"),
+        (r#"{"choice": "TWO"}"#, "the field choice"),
+        (r#"{"packed": [null]}"#, "the field packed"),
+        (r#"{"packed": 1}"#, "a list for the field packed"),
+        (r#"{"flags": {"yes": 1}}"#, "the type bool"),
+        (r#"{"inner": []}"#, "an object of the type M"),
+        (r#"{"y": 0, "x": 0}"#, "only one of the fields x and y"),
+    ] {
+        refuses(schema.encode(json, None), words);
+    }
+}
+
+#[test]
+fn over_many_seeds_data_is_converted_as_by_the_library() {
     let forms = [(3, ""), (3, "optional"), (3, "repeated"), (2, "optional"), (2, "repeated")];
     let schemas = forms.map(|(version, label)| {
         let rest = if version == 2 { ONLY_PROTO2 } else { "" };
@@ -361,13 +426,16 @@ fn over_many_seeds_data_is_decoded_as_by_the_library() {
         for schema in &schemas {
             let kind = schema.pool().unwrap().get_message_by_name("M").unwrap();
             let data = random_data(&mut random, &kind, 0);
-            let mut expected = serde_json::Serializer::new(Vec::new());
-            let message = DynamicMessage::decode(kind, &data[..]).unwrap();
-            message.serialize_with_options(&mut expected, &decode::LIBRARY_OPTIONS).unwrap();
-            let expected: Value = serde_json::from_slice(&expected.into_inner()).unwrap();
+            let expected = json_of_library(&kind, &data);
             let mut payload = [&[0], &data[..]].concat();
             let found: Value = serde_json::from_str(&schema.decode(&payload).unwrap()).unwrap();
             assert_eq!(found, expected, "seed {seed}");
+
+            // The keys of a `Value` are sorted by name, which is not the order of their numbers.
+            let encoded = schema.encode(&expected.to_string(), None).unwrap();
+            assert_eq!(json_of_library(&kind, &encoded[1..]), expected, "seed {seed}");
+            let in_order = schema.encode(&schema.decode(&encoded).unwrap(), None).unwrap();
+            assert_eq!(encoded, in_order, "seed {seed}");
 
             // Damaged data gives an error or valid JSON.
             let position = random.usize(..payload.len());
