@@ -39,10 +39,14 @@ pub fn coordinator(broker: &Broker, group: &str) -> Client {
 }
 
 fn join(client: &mut Client, group: &str, member: &str) -> JoinGroupResponse {
+    join_within(client, group, member, 10_000)
+}
+
+fn join_within(client: &mut Client, group: &str, member: &str, millis: i32) -> JoinGroupResponse {
     let request = JoinGroupRequest {
         group_id: group.into(),
-        session_timeout_ms: 10_000,
-        rebalance_timeout_ms: 10_000,
+        session_timeout_ms: millis,
+        rebalance_timeout_ms: millis,
         member_id: member.into(),
         protocol_type: "consumer".into(),
         protocols: vec![JoinGroupRequestProtocol {
@@ -121,6 +125,41 @@ pub fn committed(client: &mut Client, group: &str) -> (i64, Option<String>, Erro
         }
         None => (-1, None, group.error_code),
     }
+}
+
+#[test]
+fn a_rebalance_answers_more_members_than_one_turn_has_time_for() {
+    const FOLLOWERS: usize = 300;
+    const NEVER_MS: i32 = 600_000;
+    let broker = Broker::start_with(options(2));
+    let join_as_new = |client: &mut Client| {
+        let id = join_within(client, "large", "", NEVER_MS).member_id;
+        join_within(client, "large", &id, NEVER_MS)
+    };
+    let mut leader = coordinator(&broker, "large");
+    let first = join_as_new(&mut leader);
+    std::thread::scope(|scope| {
+        let clients = Vec::from_iter((0..FOLLOWERS).map(|_| broker.client()));
+        let followers = clients.into_iter().map(|mut client| {
+            scope.spawn(move || {
+                let joined = join_as_new(&mut client);
+                (sync(&mut client, "large", &joined), joined)
+            })
+        });
+        let followers = Vec::from_iter(followers);
+        let request = DescribeGroupsRequest { groups: vec!["large".into()], ..Default::default() };
+        eventually("all members", || {
+            let told: DescribeGroupsResponse = leader.call(&describe_groups::API, 5, &request);
+            (told.groups[0].members.len() == 1 + FOLLOWERS).then_some(())
+        });
+        let second = join_within(&mut leader, "large", &first.member_id, NEVER_MS);
+        assert_eq!(sync(&mut leader, "large", &second).error_code, ErrorCode::None);
+        for follower in followers {
+            let (synced, joined) = follower.join().unwrap();
+            assert_eq!(joined.generation_id, 2);
+            assert_eq!(synced.assignment, format!("part of {}", joined.member_id).into_bytes());
+        }
+    });
 }
 
 #[test]
