@@ -484,6 +484,10 @@ pub trait Writer {
     /// An unsigned varint of up to 64 bits.
     #[inline]
     fn put_uvarlong(&mut self, mut value: u64) {
+        // Most lengths have one byte, and a copy of a fixed size needs no call.
+        if value < 0x80 {
+            return self.put(&[value as u8]);
+        }
         let mut bytes = [0u8; VARLONG_BYTES_MAX];
         let mut length = 0;
         while value >= 0x80 {

@@ -83,7 +83,7 @@ pub fn describe_users(request: &Request<'_>) -> HandlerOutcome {
     request.respond_bounded(count, |body| {
         let users = body.users.into_iter().flatten();
         let results = users.map(|user| DescribeUserScramCredentialsResult {
-            user: user.name,
+            user: user.name.into(),
             error_code: CODE,
             error_message: message(),
             credential_infos: Vec::new(),

@@ -45,7 +45,7 @@ fn all_users(security: &SecurityImage) -> Vec<UserResult> {
     let mut results: Vec<UserResult> = Vec::new();
     for credential in security.scram_credentials() {
         if results.last().is_none_or(|last| last.user != credential.name) {
-            results.push(result(credential.name.clone(), ErrorCode::None, ""));
+            results.push(result(&credential.name, ErrorCode::None, ""));
         }
         results.last_mut().expect("it was just added").credential_infos.push(info(credential));
     }
@@ -54,16 +54,17 @@ fn all_users(security: &SecurityImage) -> Vec<UserResult> {
 
 fn named_user(security: &SecurityImage, user: String, is_repeated: bool) -> UserResult {
     if is_repeated {
-        return result(user, ErrorCode::DuplicateResource, "The request names the user twice.");
+        return result(&user, ErrorCode::DuplicateResource, "The request names the user twice.");
     }
     let credential_infos = Vec::from_iter(security.scram_credentials_of(&user).map(info));
     if credential_infos.is_empty() {
-        return result(user, ErrorCode::ResourceNotFound, "The user has no SCRAM credential.");
+        return result(&user, ErrorCode::ResourceNotFound, "The user has no SCRAM credential.");
     }
-    UserResult { credential_infos, ..result(user, ErrorCode::None, "") }
+    UserResult { credential_infos, ..result(&user, ErrorCode::None, "") }
 }
 
-fn result(user: String, error_code: ErrorCode, text: &str) -> UserResult {
+fn result(user: &str, error_code: ErrorCode, text: &str) -> UserResult {
+    let user = user.into();
     UserResult { user, error_code, error_message: Some(text.into()), credential_infos: Vec::new() }
 }
 

@@ -328,11 +328,11 @@ impl GroupDescription {
         let members = found.members.into_iter().map(|it| {
             let topics = it.assignment.topic_partitions.into_iter();
             MemberDescription {
-                id: it.member_id,
+                id: it.member_id.into(),
                 instance_id: it.instance_id,
-                client_id: it.client_id,
+                client_id: it.client_id.into(),
                 host: it.client_host.trim_start_matches('/').into(),
-                assignment: assignment(topics.map(|it| (it.topic_name, it.partitions))),
+                assignment: assignment(topics.map(|it| (it.topic_name.into(), it.partitions))),
                 tasks: None,
             }
         });
@@ -358,7 +358,7 @@ impl GroupDescription {
                 instance_id: None,
                 client_id: it.client_id,
                 host: it.client_host.trim_start_matches('/').into(),
-                assignment: assignment(topics.map(|it| (it.topic_name, it.partitions))),
+                assignment: assignment(topics.map(|it| (it.topic_name.into(), it.partitions))),
                 tasks: None,
             }
         });

@@ -250,7 +250,7 @@ impl Admin {
                     or_empty(self.call_at(broker, &list_transactions::API, &request))?;
                 check(listed.error_code, &None)?;
                 for state in listed.transaction_states {
-                    let transactional_id = state.transactional_id;
+                    let transactional_id = state.transactional_id.into();
                     let id = CoordinatedId { transactional_id, coordinator: broker };
                     names.insert(state.producer_id, id);
                 }

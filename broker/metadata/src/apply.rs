@@ -19,7 +19,7 @@ use crate::image::{
     BrokerImage, ControllerImage, DIRECTORY_MIGRATING, Endpoint, FeatureRange, MetadataImage,
     PartitionImage, RESOURCE_GROUP, RESOURCE_TOPIC, TopicImage,
 };
-use crate::mirror::{self, MirrorTopic};
+use crate::mirror;
 use crate::{features, names};
 
 /// The leader id in a PartitionChange record that leaves the leader and its epoch unchanged.
@@ -245,8 +245,12 @@ impl MetadataImage {
         let is_new = !topic.partitions.contains_key(&record.partition_id);
         let is_moving = partition.is_moving();
         topic.partitions.insert(record.partition_id, partition);
+        if is_new {
+            let name = Arc::clone(&topic.name);
+            self.indexes.partition_count += 1;
+            self.count_mirror_partitions(&name, 1);
+        }
         self.note_move(record.topic_id, record.partition_id, is_moving);
-        self.indexes.partition_count += usize::from(is_new);
         Ok(())
     }
 
@@ -284,6 +288,7 @@ impl MetadataImage {
 
     fn unindex_partitions(&mut self, topic: &TopicImage) {
         self.indexes.partition_count -= topic.partitions.len();
+        self.count_mirror_partitions(&topic.name, -topic.partitions.len().cast_signed());
         for index in topic.partitions.keys() {
             self.note_move(topic.id, *index, false);
         }
@@ -301,7 +306,7 @@ impl MetadataImage {
         let key = (RESOURCE_TOPIC, topic.name.to_string());
         if let Some(configs) = self.configs.get(&key).cloned() {
             for (name, value) in configs.iter() {
-                self.count_topic_config(name, value, -1);
+                self.index_topic_config(&topic.name, name, Some(value), None);
             }
             self.configs.remove(&key);
             changed.configs.insert(key);
@@ -357,21 +362,25 @@ impl MetadataImage {
             self.indexes.configured_group_count -= groups;
         }
         if kind == RESOURCE_TOPIC {
-            if let Some(old) = &old {
-                self.count_topic_config(name, old, -1);
-            }
-            if let Some(new) = &value {
-                self.count_topic_config(name, new, 1);
-            }
+            self.index_topic_config(resource, name, old.as_deref(), value);
         }
     }
 
-    fn count_topic_config(&mut self, name: &str, value: &str, change: isize) {
-        self.indexes.topic_config_counts.count((name.to_string(), trim(value).to_string()), change);
-        if name == mirror::TOPIC_SETTING
-            && let Some(MirrorTopic { mirror, phase, .. }) = mirror::decode(value)
-        {
-            self.indexes.mirror_topic_counts.count((mirror, phase), change);
+    fn index_topic_config(
+        &mut self,
+        topic: &str,
+        name: &str,
+        old: Option<&str>,
+        new: Option<&str>,
+    ) {
+        if name == mirror::TOPIC_SETTING {
+            return self.index_mirror_topic(topic, new);
+        }
+        for (value, change) in [(old, -1), (new, 1)] {
+            if let Some(value) = value {
+                let key = (name.to_string(), trim(value).to_string());
+                self.indexes.topic_config_counts.count(key, change);
+            }
         }
     }
 

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use ringlog_wire::CompactString;
 use ringlog_wire::Uuid;
 pub use ringlog_wire::api::describe_configs::RESOURCE_TOPIC;
 use ringlog_wire::api::quorum::SharedCommit;
@@ -20,6 +21,7 @@ use ringlog_wire::records::control::{self, KRaftVersionFeature, VoterEndpoint};
 use crate::access::acls::Acls;
 use crate::map::PersistentMap;
 use crate::mirror::phase::TopicPhase;
+use crate::mirror::topic::MirrorTopic;
 use crate::quota::ClientQuotas;
 use crate::security::SecurityImage;
 use crate::{broker_config, names};
@@ -104,6 +106,11 @@ pub(crate) struct ImageIndexes {
     pub moving: PersistentMap<(Uuid, i32), ()>,
     /// How many topics set a config to a value, by the config's name and the trimmed value.
     pub topic_config_counts: PersistentMap<(String, String), usize>,
+    /// The decoded state of each mirror topic, by its name. It is `None` if a later version has
+    /// written a state that this one cannot read.
+    pub mirror_topics: PersistentMap<CompactString, Option<MirrorTopic>>,
+    /// How many partitions the topics of a mirror have, by the mirror's name.
+    pub mirror_partition_counts: PersistentMap<String, usize>,
     /// How many topics a mirror has in a phase, by the mirror's name and the phase.
     pub mirror_topic_counts: PersistentMap<(String, TopicPhase), usize>,
 }

@@ -172,7 +172,7 @@ fn credentials(cluster: &mut impl Cluster) -> Result<BTreeSet<(String, i8)>> {
     for user in response.results {
         check(user.error_code, &user.error_message)?;
         credentials
-            .extend(user.credential_infos.iter().map(|it| (user.user.clone(), it.mechanism)));
+            .extend(user.credential_infos.iter().map(|it| (user.user.to_string(), it.mechanism)));
     }
     Ok(credentials)
 }

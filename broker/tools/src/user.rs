@@ -251,7 +251,7 @@ pub fn list(client: &mut BrokerClient) -> Result<Vec<User>, Error> {
     for user in describe(client, &[])? {
         let hashes = user.credential_infos.iter().filter_map(|it| ScramHash::with_id(it.mechanism));
         let mechanisms = hashes.map(|hash| SaslMechanism::Scram(hash).name()).collect();
-        users.push(User { name: user.user, mechanisms });
+        users.push(User { name: user.user.into(), mechanisms });
     }
     users.sort();
     Ok(users)

@@ -3,6 +3,7 @@
 //! v1: which protocol the member speaks.
 
 use super::Api;
+use crate::CompactString;
 use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::uuid::Uuid;
@@ -64,7 +65,7 @@ messages! {
     /// A member.
     Member, flexible 0 {
         /// The member id.
-        member_id: String => 0+;
+        member_id: CompactString => 0+;
         /// The `group.instance.id` of a static member, or null.
         instance_id: Option<String> => 0+, null 0+;
         /// The member's rack, or null.
@@ -72,11 +73,11 @@ messages! {
         /// The member epoch.
         member_epoch: i32 => 0+;
         /// The member's client id.
-        client_id: String => 0+;
+        client_id: CompactString => 0+;
         /// The address that the member connects from.
-        client_host: String => 0+;
+        client_host: CompactString => 0+;
         /// The topics that the member subscribes to by name.
-        subscribed_topic_names: Vec<String> => 0+;
+        subscribed_topic_names: Vec<CompactString> => 0+;
         /// The regular expression that the member subscribes to, or null.
         subscribed_topic_regex: Option<String> => 0+, null 0+;
         /// The partitions that the member owns now.
@@ -98,7 +99,7 @@ messages! {
         /// The topic's id.
         topic_id: Uuid => 0+;
         /// The topic's name.
-        topic_name: String => 0+;
+        topic_name: CompactString => 0+;
         /// The topic's partitions.
         partitions: Vec<i32> => 0+;
     }

@@ -3,6 +3,7 @@
 //! KIP-554.
 
 use super::Api;
+use crate::CompactString;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
@@ -44,7 +45,7 @@ messages! {
     /// The credentials of one user.
     DescribeUserScramCredentialsResult, flexible 0 {
         /// The user's name.
-        user: String => 0+;
+        user: CompactString => 0+;
         /// The error, if any.
         error_code: ErrorCode => 0+;
         /// The error message, if any.

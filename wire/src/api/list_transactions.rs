@@ -3,9 +3,9 @@
 //! v1: by duration (KIP-994).  v2: by a pattern of the transactional id (KIP-1152).
 
 use super::Api;
-use crate::Uuid;
 use crate::error::ErrorCode;
 use crate::message::messages;
+use crate::{CompactString, Uuid};
 
 /// The API's key and versions.
 pub const API: Api =
@@ -70,10 +70,10 @@ messages! {
     /// A transactional id.
     TransactionState, flexible 0 {
         /// The transactional id.
-        transactional_id: String => 0+;
+        transactional_id: CompactString => 0+;
         /// The producer id.
         producer_id: i64 => 0+;
         /// The name of the transaction's state.
-        transaction_state: String => 0+;
+        transaction_state: CompactString => 0+;
     }
 }

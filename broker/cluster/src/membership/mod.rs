@@ -30,7 +30,7 @@ use ringlog_metadata::cluster::retention_check::RetentionReports;
 use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_metadata::cluster::{admission, availability};
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{DeltaQueue, MetadataDelta, MetadataImage, TopicPartition};
+use ringlog_metadata::{DeltaQueue, MetadataDelta, MetadataImage, TopicPartition, no_effect};
 use ringlog_metrics::change_log::log_brokers;
 use ringlog_metrics::offline::{OfflineCause, OfflinePartitions};
 use ringlog_metrics::status::{ControllerStatus, SharedStatus};
@@ -261,6 +261,9 @@ impl MembershipThread {
         // Do not log the old changes that a starting broker catches up with.
         if self.deltas.is_some() {
             log_brokers(&delta, self.start.node_id, self.stop_at.is_some());
+            for line in no_effect::warnings(&delta) {
+                tracing::warn!("{line}");
+            }
         }
         for (topic, indexes) in delta.changed_topics() {
             for &index in indexes {

@@ -134,14 +134,17 @@ impl Controller {
             | MirrorChange::Promote { .. }
             | MirrorChange::Failover(_)
             | MirrorChange::Seal(_)
-            | MirrorChange::Delete { .. } => return image.topics_of_mirror(name),
+            | MirrorChange::Delete { .. } => {
+                let topics = image.topics_of_mirror(name);
+                return topics.map(|(topic, state)| (topic.into(), state.clone())).collect();
+            }
         };
         let mut topics = BTreeMap::new();
         if let Some(topic) = topic
             && let Some(state) = image.mirror_topic(topic)
             && state.mirror == name
         {
-            topics.insert(topic.to_string(), state);
+            topics.insert(topic.to_string(), state.clone());
         }
         topics
     }
@@ -375,14 +378,12 @@ impl Controller {
     fn check_size(&self, name: &str, source: &TopicOfSource) -> Result<(), MetadataError> {
         self.check_partition_count(source.epochs.len() as i64)?;
         let total_max = PARTITIONS_PER_BROKER_MAX * self.image().brokers.len();
-        // The mirror has no more partitions than the cluster, whose number is known.
-        if source.epochs.len() + self.image().partition_count() <= total_max {
-            return Ok(());
-        }
-        let topics = self.image().topics_of_mirror(name);
-        let others = topics.keys().filter(|name| **name != source.name);
-        let others = others.filter_map(|name| self.image().topic_named(name));
-        let total = source.epochs.len() + others.map(|topic| topic.partitions.len()).sum::<usize>();
+        let image = self.image();
+        // A topic that only gains partitions is part of the mirror's count already.
+        let is_own = image.mirror_topic(&source.name).is_some_and(|state| state.mirror == name);
+        let copy = image.topic_named(&source.name).filter(|_| is_own);
+        let counted = copy.map_or(0, |topic| topic.partitions.len());
+        let total = image.mirror_partition_count(name) - counted + source.epochs.len();
         if total > total_max {
             let text = format!(
                 "A mirror has up to {PARTITIONS_PER_BROKER_MAX} partitions for each broker."
@@ -515,7 +516,7 @@ impl Controller {
         existing: &Settings,
         next: &mut Settings,
     ) {
-        let Some(mut state) = self.image().mirror_topic(topic) else { return };
+        let Some(mut state) = self.image().mirror_topic(topic).cloned() else { return };
         if state.defaults.extract_if(.., |name| existing.get(name) != next.get(name)).count() > 0 {
             next.insert(TOPIC_SETTING.into(), mirror::encode(&state));
         }

@@ -281,8 +281,8 @@ impl GroupResponse {
     }
 }
 
-fn text_bytes<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
-    texts.into_iter().map(String::len).sum()
+fn text_bytes(texts: impl IntoIterator<Item = impl AsRef<str>>) -> usize {
+    texts.into_iter().map(|text| text.as_ref().len()).sum()
 }
 
 fn fetched_bytes(topic: &OffsetFetchResponseTopics) -> usize {

@@ -93,7 +93,7 @@ pub(super) fn described_assignment(partitions: &Partitions, topics: &dyn TopicsV
     let of_topic = |(id, indexes): (&Uuid, &BTreeSet<i32>)| {
         let (name, _) = topics.with_id(*id)?;
         let partitions = indexes.iter().copied().collect();
-        Some(TopicPartitions { topic_id: *id, topic_name: name.to_string(), partitions })
+        Some(TopicPartitions { topic_id: *id, topic_name: name.into(), partitions })
     };
     Assignment { topic_partitions: partitions.iter().filter_map(of_topic).collect() }
 }

@@ -161,7 +161,7 @@ impl QueryTxnOutcomes {
 #[derive(Clone, Debug, Default)]
 pub struct TxnFilters {
     /// The states to list. `None` means all states.
-    pub states: Option<HashSet<TxnState>>,
+    pub states: Option<BTreeSet<TxnState>>,
     /// Producer ids; empty for all.
     pub producer_ids: HashSet<i64>,
     /// Only transactions running longer than this many milliseconds; negative for all.
@@ -172,11 +172,11 @@ pub struct TxnFilters {
 
 /// Parses state names for [`TxnFilters::states`]. Also returns the unknown names, without
 /// duplicates.
-pub fn states_named(names: Vec<String>) -> (Option<HashSet<TxnState>>, Vec<String>) {
+pub fn states_named(names: Vec<String>) -> (Option<BTreeSet<TxnState>>, Vec<String>) {
     if names.is_empty() {
         return (None, Vec::new());
     }
-    let mut states = HashSet::new();
+    let mut states = BTreeSet::new();
     let mut unknown = BTreeSet::new();
     for name in names {
         match TxnState::from_name(&name) {

@@ -1,6 +1,7 @@
 //! DescribeTransactions and ListTransactions, for one partition's transactional ids (rule 43 of
 //! `wire/PROTOCOL.md`).
 
+use ringlog_wire::CompactString;
 use ringlog_wire::api::describe_transactions::{TopicData, TransactionState};
 use ringlog_wire::api::list_transactions;
 use ringlog_wire::api::list_transactions::ListTransactionsResponse;
@@ -53,9 +54,9 @@ impl TransactionCoordinator {
         };
         let listed = self.iter().filter(|(id, transaction)| passes(id, transaction));
         let shown = listed.map(|(id, transaction)| list_transactions::TransactionState {
-            transactional_id: id.to_owned(),
+            transactional_id: id.into(),
             producer_id: transaction.producer_id,
-            transaction_state: transaction.state.name().to_owned(),
+            transaction_state: CompactString::const_new(transaction.state.name()),
         });
         let response = ListTransactionsResponse {
             throttle_time_ms: 0,

@@ -26,7 +26,7 @@ pub const EPOCH_BUMP_SINCE: i16 = 2;
 pub type TopicPartitions = BTreeMap<String, BTreeSet<i32>>;
 
 /// A transaction's state. The numbers are those of Kafka's records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i8)]
 pub enum TxnState {
     /// The producer has not begun a transaction yet.

@@ -107,13 +107,14 @@ pub struct TopicEntry {
 impl TopicEntry {
     /// The topics of the mirror `name`, by their names.
     pub fn all_of(image: &MetadataImage, name: &str) -> BTreeMap<String, TopicEntry> {
-        let entries = image.topics_of_mirror(name).into_iter().filter_map(|(topic_name, state)| {
-            let topic = image.topic_named(&topic_name)?;
-            let own = image.configs_of(RESOURCE_TOPIC, &topic_name)?;
+        let entries = image.topics_of_mirror(name).filter_map(|(topic_name, state)| {
+            let topic = image.topic_named(topic_name)?;
+            let own = image.configs_of(RESOURCE_TOPIC, topic_name)?;
             let copied = own.iter().filter(|(setting, _)| is_copied(setting));
             let settings = copied.map(|(name, value)| (name.clone(), value.clone())).collect();
             let epochs = topic.partitions.values().map(|it| it.leader_epoch).collect();
-            Some((topic_name, TopicEntry { id: topic.id.to_string(), epochs, settings, state }))
+            let id = topic.id.to_string();
+            Some((topic_name.into(), TopicEntry { id, epochs, settings, state: state.clone() }))
         });
         entries.collect()
     }

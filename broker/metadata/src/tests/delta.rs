@@ -124,6 +124,32 @@ fn indexes_follow_creation_and_deletion() {
 }
 
 #[test]
+fn the_index_of_mirrors_follows_states_partitions_and_deletion() {
+    let state = |topic, mirror: &str, phase: &str| {
+        let value = format!(
+            r#"{{"mirror":"{mirror}","phase":"{phase}","begun":0,"skips_lost":false,
+                "complete_at":{{"time_ms":0,"delete_retention_ms":0}}}}"#
+        );
+        config(RESOURCE_TOPIC, topic, "ringlog.mirror", Some(&value))
+    };
+    let mut fold = two_topics();
+    append(&mut fold, &[topic("c", NEW), partition(NEW, 0), state("c", "m", "copying")]);
+    append(&mut fold, &[partition(NEW, 1), partition(NEW, 1), state("b", "other", "copying")]);
+    let image = fold.staged();
+    assert_eq!(Vec::from_iter(image.topics_of_mirror("m").map(|(topic, _)| topic)), ["c"]);
+    assert_eq!(image.mirror_partition_count("m"), 2);
+    assert_eq!(["a", "b", "c"].map(|topic| image.is_read_only(topic)), [false, true, true]);
+
+    append(&mut fold, &[state("c", "m", "promoted"), state("b", "other", "of a later version")]);
+    let image = fold.staged();
+    assert_eq!(["m", "other"].map(|mirror| image.mirror_partition_count(mirror)), [2, 0]);
+    assert_eq!(["b", "c"].map(|topic| image.is_read_only(topic)), [true, false]);
+
+    append(&mut fold, &[remove(NEW), config(RESOURCE_TOPIC, "b", "ringlog.mirror", None)]);
+    assert_eq!(fold.staged().indexes, two_topics().staged().indexes);
+}
+
+#[test]
 fn every_shard_deletes_a_topic_before_any_creates_its_successor() {
     let mut fold = two_topics();
     let start = fold.staged().applied.offset;

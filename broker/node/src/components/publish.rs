@@ -16,7 +16,7 @@ use ringlog_metadata::cluster::holds::RetentionHolds;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::placement::balance::SATURATED_PERCENT;
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{MetadataDelta, TopicImage, TopicPartition, no_effect, rules, tiering};
+use ringlog_metadata::{MetadataDelta, TopicImage, TopicPartition, rules, tiering};
 use ringlog_metrics::change_log::{ChangeLog, record_elections};
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::slab::LogKey;
@@ -95,9 +95,6 @@ impl MetadataPublisher {
             }
             cx.shared.connections.reconfigure(cx.metadata.config_sources());
             cx.shared.config.tls.reconfigure(&delta.new, cx.shared.config.node_id);
-            for line in &no_effect::warnings(delta) {
-                tracing::warn!("{line}");
-            }
             self.change_log.write(delta, cx.metadata.config_sources());
             record_elections(delta, cx.reactor.wall_time().millis(), &cx.shared.status);
             cx.shared.status.lock().image = Some(Arc::clone(&delta.new));

@@ -52,7 +52,7 @@ impl Mirroring {
         else {
             return;
         };
-        let state = cx.metadata.image.mirror_topic(&replica.partition().topic.name);
+        let state = cx.metadata.image.mirror_topic(&replica.partition().topic.name).cloned();
         let Some(state) = state.filter(|state| state.phase != TopicPhase::Promoted) else { return };
         if !self.sources.contains_key(&state.mirror) {
             let Some(mirror) = cx.metadata.image.mirrors().remove(&state.mirror) else { return };

@@ -118,7 +118,7 @@ impl SourceCluster {
             if let Some(topic) = delta.new.topic_named(name).or(delta.old.topic_named(name))
                 && self.copied.topics.contains_key(&topic.id)
             {
-                self.copied.reconfigure_topic(cx, topic.id, delta.new.mirror_topic(name));
+                self.copied.reconfigure_topic(cx, topic.id, delta.new.mirror_topic(name).cloned());
             }
         }
         let new = mirror.unwrap_or(Mirror { is_paused: true, ..Mirror::default() });

@@ -64,7 +64,7 @@ impl PeerCall for ListedInquiry {
 
     fn request(calls: &[&ListedInquiry]) -> DescribeTransactionsRequest {
         let ids = calls[0].listed.iter().map(|it| it.transactional_id.clone());
-        DescribeTransactionsRequest { transactional_ids: ids.collect() }
+        DescribeTransactionsRequest { transactional_ids: ids.map(String::from).collect() }
     }
 
     fn on_response(self, cx: &mut Context<'_>, response: &DescribeTransactionsResponse) {

@@ -120,7 +120,7 @@ async fn transactions(story: &Story) -> Vec<String> {
     let request = ListTransactionsRequest::default();
     let response: ListTransactionsResponse = ask(story, 1, seconds(1), &API, request).await;
     assert_eq!(response.error_code, ErrorCode::None);
-    response.transaction_states.into_iter().map(|it| it.transactional_id).collect()
+    response.transaction_states.into_iter().map(|it| it.transactional_id.into()).collect()
 }
 
 async fn producer_epoch(story: &Story, id: &str) -> Result<i16, ErrorCode> {

@@ -118,8 +118,8 @@ fn credentials_of(
     let mut credentials = credentials::read(path)
         .map_err(|why| Error::invalid(format!("--users-from {}: {why}", path.display())))?;
     let present = admin.with_any(|client| crate::user::describe(client, &[]))?;
-    let present = BTreeSet::from_iter(present.iter().map(|result| &result.user));
-    credentials.retain(|it| users.contains(&it.name) && !present.contains(&it.name));
+    let present = BTreeSet::from_iter(present.iter().map(|result| result.user.as_str()));
+    credentials.retain(|it| users.contains(&it.name) && !present.contains(it.name.as_str()));
     Ok(credentials)
 }
 

@@ -42,13 +42,13 @@ impl ConsumerGroup {
         let nothing = Partitions::new();
         let target = self.target.get(&member.id).unwrap_or(&nothing);
         DescribedMember {
-            member_id: member.id.clone(),
+            member_id: member.id.as_str().into(),
             instance_id: member.instance_id.clone(),
             rack_id: member.rack_id.clone(),
             member_epoch: member.epoch,
-            client_id: member.client_id.clone(),
-            client_host: member.client_host.clone(),
-            subscribed_topic_names: member.topics.iter().cloned().collect(),
+            client_id: member.client_id.as_str().into(),
+            client_host: member.client_host.as_str().into(),
+            subscribed_topic_names: member.topics.iter().map(Into::into).collect(),
             subscribed_topic_regex: member.regex.clone(),
             assignment: described_assignment(&held, at.topics),
             target_assignment: described_assignment(target, at.topics),
