@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 use jsonschema::Draft;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use regex_syntax::ast::ErrorKind::{ClassUnclosed, GroupUnclosed, GroupUnopened};
 use regex_syntax::ast::parse::Parser;
 use ringlog_registry::ResolvedSchema;
@@ -107,7 +107,8 @@ pub(super) struct ValidationKeywords {
 pub(super) struct SchemaGraph {
     nodes: Vec<SchemaNode>,
     pub main: NodeId,
-    /// The schema and the references that it uses, at the addresses where it expects them.
+    /// The schema and the references that it uses, at the addresses where it expects them. The
+    /// addresses inside them are escaped.
     pub documents: HashMap<Url, Value>,
 }
 
@@ -127,7 +128,11 @@ impl SchemaGraph {
             let target = loader.follow(&link, &imports)?;
             loader.nodes[link.node.0] = SchemaNode::Ref(target);
         }
-        let graph = SchemaGraph { nodes: loader.nodes, main, documents: loader.documents };
+        let mut documents = HashMap::new();
+        for (url, document) in loader.documents {
+            documents.insert(url, with_escaped_addresses(document, &loader.loaded));
+        }
+        let graph = SchemaGraph { nodes: loader.nodes, main, documents };
         let mut visits = vec![VisitState::NotYet; graph.nodes.len()];
         if (0..graph.nodes.len()).any(|index| graph.leads_to_circle(NodeId(index), &mut visits)) {
             return Err(invalid!("a $ref leads in a circle that enters no property and no item"));
@@ -223,6 +228,35 @@ impl<'a> JsonLocation<'a> {
     }
 }
 
+/// A copy of `value` in which the addresses of `schemas` are strict URIs, as the validator demands.
+/// Generators write names such as `#/definitions/Page«Order»`.
+fn with_escaped_addresses(value: &Value, schemas: &HashMap<*const Value, NodeId>) -> Value {
+    const FORBIDDEN: AsciiSet = {
+        let brackets = CONTROLS.add(b'<').add(b'>').add(b'[').add(b']').add(b'{').add(b'}');
+        brackets.add(b' ').add(b'"').add(b'\\').add(b'^').add(b'`').add(b'|')
+    };
+    match value {
+        Value::Array(items) => {
+            items.iter().map(|item| with_escaped_addresses(item, schemas)).collect()
+        }
+        Value::Object(members) => {
+            let is_schema = schemas.contains_key(&std::ptr::from_ref(value));
+            let mut copy = serde_json::Map::new();
+            for (name, member) in members {
+                let member = match (name.as_str(), member) {
+                    ("$ref" | "$id" | "id", Value::String(address)) if is_schema => {
+                        utf8_percent_encode(address, &FORBIDDEN).to_string().into()
+                    }
+                    _ => with_escaped_addresses(member, schemas),
+                };
+                copy.insert(name.clone(), member);
+            }
+            copy.into()
+        }
+        scalar => scalar.clone(),
+    }
+}
+
 /// A `$ref` that has not been followed yet. Its target's `$id` may come later in the document.
 struct UnresolvedRef<'a> {
     node: NodeId,
@@ -236,7 +270,7 @@ struct GraphLoader<'a> {
     loaded: HashMap<*const Value, NodeId>,
     /// The documents, and the schemas that have an `$id` or an anchor.
     named: HashMap<Url, JsonLocation<'a>>,
-    documents: HashMap<Url, Value>,
+    documents: HashMap<Url, &'a Value>,
     links: Vec<UnresolvedRef<'a>>,
 }
 
@@ -244,7 +278,7 @@ impl<'a> GraphLoader<'a> {
     fn document(&mut self, value: &'a Value, url: Url, name: &str) -> Result<NodeId, InvalidInput> {
         let draft = draft_of(value);
         let place = JsonLocation { value, path: format!("{name}#"), base: url.clone(), draft };
-        self.documents.insert(url.clone(), value.clone());
+        self.documents.insert(url.clone(), value);
         self.named.insert(url, place.clone());
         self.schema(place)
     }

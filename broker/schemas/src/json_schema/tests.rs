@@ -127,8 +127,22 @@ fn the_validator_reads_no_file() {
 fn data_is_judged_by_the_draft_of_its_schema() {
     let draft_4 = r##""$schema": "http://json-schema.org/draft-04/schema#""##;
     let latest = r#""$schema": "https://json-schema.org/draft/2020-12/schema""#;
+    let generated =
+        r##"{"$ref": "#/definitions/A«b [c]»"}, "definitions": {"A«b [c]»": {"type": "null"}}"##;
     for (keywords, valid, invalid) in [
         (r#""pattern": "^(?!a)""#.into(), r#""b""#, r#""a""#),
+        (r#""pattern": "(?i)^\\{a}$""#.into(), r#""{A}""#, r#""{b}""#),
+        (r#""pattern": "\\Aa\\z""#.into(), r#""a""#, r#""ab""#),
+        (r#""format": "uuid""#.into(), r#""00000000-0000-4000-8000-000000000000""#, r#""x""#),
+        (r#""enum": [{"id": "a b"}]"#.into(), r#"{"id": "a b"}"#, r#"{"id": "a%20b"}"#),
+        (format!(r#"{draft_4}, "format": "duration""#), r#""P1D""#, r#""1""#),
+        (format!(r#"{draft_4}, "id": "My Schema", "items": {generated}"#), "[null]", "[1]"),
+        (format!(r#"{latest}, "type": "string", "format": "uuid""#), r#""x""#, "1"),
+        (
+            format!(r##"{latest}, "$defs": {{"a": true}}, "$ref": "#/$defs/a", "minimum": 2"##),
+            "2",
+            "1",
+        ),
         (r#""format": "date""#.into(), r#""2027-01-31""#, r#""2027-02-31""#),
         (r#""type": "string", "contentEncoding": "base64""#.into(), r#""!""#, "1"),
         (r#""type": "string", "contentMediaType": "application/json""#.into(), r#""{""#, "1"),

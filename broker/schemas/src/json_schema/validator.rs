@@ -1,7 +1,10 @@
 //! Checks JSON against a schema, without building a tree of its values.
 
+use std::sync::LazyLock;
+
 use jsonschema::json::JsonText;
-use jsonschema::{Registry, ValidationError, Validator};
+use jsonschema::{Draft, Registry, ValidationError, Validator};
+use serde_json::json;
 
 use super::graph::{MAIN_URL, SchemaGraph, draft_of};
 use crate::format::{InvalidInput, invalid};
@@ -10,6 +13,8 @@ use crate::format::{InvalidInput, invalid};
 const FAULTS_MAX: usize = 5;
 /// The values of `contentEncoding` that the library would check. Confluent's serializers do not.
 const CONTENT_ENCODINGS: [&str; 5] = ["base16", "base32", "base32hex", "base64", "base64url"];
+/// The address of a schema that only refers to the main one.
+const ENTRY_URL: &str = "entry:///";
 
 pub(super) struct JsonValidator(Validator<JsonText>);
 
@@ -28,7 +33,17 @@ impl JsonValidator {
         for encoding in CONTENT_ENCODINGS {
             options = options.without_content_encoding_support(encoding);
         }
-        options.build_at(MAIN_URL, "").map(JsonValidator).map_err(unsupported)
+        // Schemas of the older drafts use the formats of later ones, such as `uuid`.
+        let plain = jsonschema::options();
+        for format in plain.known_formats(Draft::Draft202012) {
+            if !plain.is_known_format(Draft::Draft4, format) {
+                options = options.with_format(format, later_format(format));
+            }
+        }
+        // The library checks the first schema against its draft, and would refuse patterns in
+        // Java's syntax, such as `(?i)a`. It does not check the schemas that the first refers to.
+        let options = options.with_draft(Draft::Draft7).with_base_uri(ENTRY_URL);
+        options.build(&json!({ "$ref": MAIN_URL })).map(JsonValidator).map_err(unsupported)
     }
 
     pub fn check(&self, text: &[u8]) -> Result<(), InvalidInput> {
@@ -40,6 +55,16 @@ impl JsonValidator {
         let faults = self.0.iter_errors(document.root()).take(FAULTS_MAX);
         Err(InvalidInput::new(Vec::from_iter(faults.map(describe)).join("; ")))
     }
+}
+
+/// The library's check of a format, as the latest draft defines it.
+fn later_format(name: &str) -> impl Fn(&str) -> bool + Send + Sync + 'static {
+    let schema = json!({ "format": name });
+    let validator = LazyLock::new(move || {
+        let options = jsonschema::options().should_validate_formats(true);
+        options.build(&schema).expect("the library knows the format")
+    });
+    move |text| validator.is_valid(&text.into())
 }
 
 /// The text leaves the value out, because a long one would crowd out the reason.

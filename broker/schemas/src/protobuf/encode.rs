@@ -1,7 +1,8 @@
 //! Writes JSON in Protobuf's binary encoding while the JSON is parsed.
 //!
 //! Invariant: fields are written in the order of their numbers, as Java's serializer writes them.
-//! The bytes of a key decide its partition, so they must not depend on the order in the JSON.
+//! The bytes of a key decide its partition, so they must not depend on the order of the JSON's
+//! fields. A map's entries keep their order, as they do in Java.
 
 use std::fmt;
 use std::ops::Range;
@@ -195,8 +196,8 @@ impl<'de> Visitor<'de> for FieldWriter<'_> {
                 let FieldWriter { layouts, field, out } = self;
                 let start = out.len();
                 let value_start = ItemWriter { layouts, field, out }.deserialize(input)?;
-                // In every encoding, the default of a scalar has only zeros.
-                if field.shows_default && out[value_start..].iter().all(|byte| *byte == 0) {
+                // Zero, false and an empty string have only zero bytes in every encoding.
+                if field.omits_zero && out[value_start..].iter().all(|byte| *byte == 0) {
                     out.truncate(start);
                 }
                 Ok(true)

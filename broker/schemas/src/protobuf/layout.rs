@@ -54,6 +54,8 @@ pub(super) struct FieldLayout {
     pub has_null_value: bool,
     /// Whether the JSON has the field's default if the data lacks the field.
     pub shows_default: bool,
+    /// Whether a zero needs no bytes. An enum from a proto2 file can have another default.
+    pub omits_zero: bool,
     /// Which of the message's `oneof`s with several fields it belongs to.
     pub oneof: Option<usize>,
 }
@@ -103,6 +105,7 @@ fn layout(descriptor: MessageDescriptor, index_by_name: &HashMap<String, usize>)
                 is_packed: $field.is_packed(),
                 has_null_value: has_null_value(&$field.kind()),
                 shows_default: false,
+                omits_zero: false,
                 oneof: None,
             }
         };
@@ -111,8 +114,10 @@ fn layout(descriptor: MessageDescriptor, index_by_name: &HashMap<String, usize>)
     let mut fields = Vec::new();
     for field in descriptor.fields() {
         let own = field.containing_oneof();
+        let enum_default = field.kind().as_enum().map_or(0, |kind| kind.default_value().number());
         fields.push(FieldLayout {
             shows_default: !field.supports_presence(),
+            omits_zero: !field.supports_presence() && enum_default == 0,
             oneof: own.and_then(|own| oneofs.iter().position(|oneof| *oneof == own)),
             ..field_layout!(field, field.name())
         });

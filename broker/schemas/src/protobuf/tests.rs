@@ -390,6 +390,13 @@ fn each_form_of_the_json_mapping_has_its_bytes() {
 }
 
 #[test]
+fn an_enum_keeps_a_zero_that_is_not_its_default() {
+    let main = "syntax = 'proto3'; import 'old.proto'; message M { E e = 1; }";
+    let schema = parse(main, &[("old.proto", "enum E { FIRST = 1; ZERO = 0; }")]).unwrap();
+    assert_eq!(schema.encode(r#"{"e": "ZERO"}"#, None).unwrap(), b"\0\x08\0");
+}
+
+#[test]
 fn json_that_would_lose_something_is_refused() {
     let schema = schema(JSON_FORMS);
     for (json, words) in [
