@@ -488,6 +488,12 @@ impl<M: Send + 'static> Reactor<M> {
         self.helpers.unordered.give(&self.mailbox, job);
     }
 
+    /// Like [`Reactor::blocking`], but on a thread of low CPU priority. It is for long computations
+    /// that must not take half of a shard's core.
+    pub fn blocking_in_background(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
+        self.helpers.background.give(&self.mailbox, job);
+    }
+
     /// Like [`Reactor::blocking`], but on the threads of one of the [disks](ShardConfig::disks).
     pub fn blocking_on_disk(
         &mut self,

@@ -295,6 +295,7 @@ fn start_helpers(config: &ShardConfig) -> io::Result<Vec<JobRunners>> {
     // Each shard may keep one thread busy for long, and short jobs must still find theirs.
     let unordered_max = config.shards + config.unordered_helpers;
     let unordered = ThreadPool::start("ringlog-compute", unordered_max, || {})?;
+    let background = ThreadPool::start("ringlog-low", config.shards, run_in_background)?;
     let for_tls = ThreadPool::start("ringlog-tls", config.shards, run_in_background)?;
     let of_disk = |pools: &[Arc<ThreadPool>; JobQueue::ALL.len()]| {
         JobQueue::ALL.map(|queue| match &pools[queue as usize] {
@@ -306,6 +307,7 @@ fn start_helpers(config: &ShardConfig) -> io::Result<Vec<JobRunners>> {
         disks: disks.iter().map(of_disk).collect(),
         ordered: JobRunner::ordered(&ordered),
         unordered: JobRunner::Unordered(unordered.clone()),
+        background: JobRunner::ordered(&background),
         handshakes: JobRunner::ordered(&for_tls),
     };
     Ok((0..config.shards).map(of_shard).collect())

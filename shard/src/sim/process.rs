@@ -100,6 +100,7 @@ pub(crate) fn start_shards<S: Service>(
             disks: (0..config.disks).map(of_disk).collect(),
             ordered: helper(0, JobQueue::Ordered),
             unordered: helper(0, JobQueue::Unordered),
+            background: helper(0, JobQueue::Ordered),
             handshakes: helper(0, JobQueue::Ordered),
         };
         let limits = ShardLimits::of(config);

@@ -59,7 +59,11 @@ pub fn summarize(
     // A new `min.insync.replicas` can put a partition below its minimum without changing it.
     let reconfigured = delta.reconfigured_topics(sources.node_id);
     for topic in reconfigured.into_iter().filter_map(|id| delta.new.topic(id)) {
-        touched.insert(topic.id, topic.partitions.keys().copied().collect());
+        for (index, partition) in &topic.partitions {
+            if partition.isr.len() < partition.replicas.len() {
+                touched.entry(topic.id).or_default().insert(*index);
+            }
+        }
     }
     let before = ConfigSources { image: &delta.old, ..sources };
     let mut summary = BTreeMap::<PartitionEvent, PartitionList>::new();

@@ -277,6 +277,11 @@ impl<'a> Context<'a> {
         self.reactor.blocking_unordered(Box::new(|| ShardMessage::Completed(Box::new(job()))));
     }
 
+    /// Like [`Context::spawn_unordered`], but in order, and on a thread of low CPU priority.
+    pub fn spawn_in_background(&mut self, job: impl FnOnce() -> JobCompletion + Send + 'static) {
+        self.reactor.blocking_in_background(Box::new(|| ShardMessage::Completed(Box::new(job()))));
+    }
+
     /// See [`StoreIo::run_background`].
     pub fn run_background(
         &mut self,

@@ -115,10 +115,11 @@ impl SourceCluster {
         for (_, name) in delta.changed_configs().iter().filter(|(kind, _)| *kind == RESOURCE_TOPIC)
         {
             // Only the old image has a topic that was deleted.
-            if let Some(topic) = delta.new.topic_named(name).or(delta.old.topic_named(name))
-                && self.copied.topics.contains_key(&topic.id)
+            let mut images = [&delta.new, &delta.old].into_iter();
+            if let Some(&id) = images.find_map(|image| image.topic_ids.get(name.as_str()))
+                && self.copied.topics.contains_key(&id)
             {
-                self.copied.reconfigure_topic(cx, topic.id, delta.new.mirror_topic(name).cloned());
+                self.copied.reconfigure_topic(cx, id, delta.new.mirror_topic(name).cloned());
             }
         }
         let new = mirror.unwrap_or(Mirror { is_paused: true, ..Mirror::default() });

@@ -1,8 +1,8 @@
 //! Has a helper thread build the [responses that would take long](ringlog_api::off_shard).
 //!
-//! A shard has one such job at a time, so that produced batches still find a thread. A response
-//! counts as the memory of a call until it is built, so further requests for large responses wait
-//! while the account is full.
+//! A shard has one such job at a time. Its thread has a low priority, because it often shares the
+//! shard's core. A response counts as the memory of a call until it is built, so further requests
+//! for large responses wait while the account is full.
 
 use std::collections::VecDeque;
 
@@ -55,7 +55,7 @@ impl ResponseJobs {
             && let Some((to, charge, job)) = self.waiting.pop_front()
         {
             self.running = Some((to, charge));
-            cx.spawn_unordered(move || JobCompletion::ResponseBuilt(contain(|| job.run())));
+            cx.spawn_in_background(move || JobCompletion::ResponseBuilt(contain(|| job.run())));
         }
     }
 }
