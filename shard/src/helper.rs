@@ -78,7 +78,7 @@ pub(crate) struct JobRunners {
     pub(crate) ordered: JobRunner,
     /// Runs the jobs of [`Reactor::blocking_unordered`](crate::Reactor::blocking_unordered).
     pub(crate) unordered: JobRunner,
-    /// Runs the jobs of [`Reactor::blocking_in_background`](crate::Reactor::blocking_in_background).
+    /// Runs the jobs of [`blocking_in_background`](crate::Reactor::blocking_in_background).
     pub(crate) background: JobRunner,
     /// Computes this shard's TLS handshakes.
     pub(crate) handshakes: JobRunner,
