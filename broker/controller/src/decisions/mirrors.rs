@@ -379,7 +379,7 @@ impl Controller {
         self.check_partition_count(source.epochs.len() as i64)?;
         let total_max = PARTITIONS_PER_BROKER_MAX * self.image().brokers.len();
         let image = self.image();
-        // A topic that only gains partitions is part of the mirror's count already.
+        // If the mirror has this topic already, its present partitions must not count twice.
         let is_own = image.mirror_topic(&source.name).is_some_and(|state| state.mirror == name);
         let copy = image.topic_named(&source.name).filter(|_| is_own);
         let counted = copy.map_or(0, |topic| topic.partitions.len());

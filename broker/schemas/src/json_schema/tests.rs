@@ -159,6 +159,13 @@ fn data_is_judged_by_the_draft_of_its_schema() {
 }
 
 #[test]
+fn a_refusal_has_one_line_whatever_the_names_in_the_data() {
+    let closed = schema(r#"{"additionalProperties": {"type": "null"}}"#);
+    let reason = closed.encode(r#"{"a\nb": 1}"#, None).unwrap_err().to_string();
+    assert!(reason.starts_with("at '/a b': "), "{reason}");
+}
+
+#[test]
 fn data_keeps_its_digits_and_its_depth_is_limited() {
     let decode = |text: &str| schema("{}").decode(text.as_bytes());
     assert_eq!(decode("[\n123456789012345678901234]").unwrap(), "[ 123456789012345678901234]");

@@ -11,7 +11,7 @@ use crate::format::{InvalidInput, invalid};
 
 /// The most faults that are named for one value.
 const FAULTS_MAX: usize = 5;
-/// The values of `contentEncoding` that the library would check. Confluent's serializers do not.
+/// The values of `contentEncoding` that the library would check. The drafts make that optional.
 const CONTENT_ENCODINGS: [&str; 5] = ["base16", "base32", "base32hex", "base64", "base64url"];
 /// The address of a schema that only refers to the main one.
 const ENTRY_URL: &str = "entry:///";
@@ -40,8 +40,8 @@ impl JsonValidator {
                 options = options.with_format(format, later_format(format));
             }
         }
-        // The library checks the first schema against its draft, and would refuse patterns in
-        // Java's syntax, such as `(?i)a`. It does not check the schemas that the first refers to.
+        // The library checks the schema that it is given against its draft, which forbids Java's
+        // patterns such as `(?i)a`. It skips referenced schemas, so it gets only a reference.
         let options = options.with_draft(Draft::Draft7).with_base_uri(ENTRY_URL);
         options.build(&json!({ "$ref": MAIN_URL })).map(JsonValidator).map_err(unsupported)
     }
@@ -67,9 +67,11 @@ fn later_format(name: &str) -> impl Fn(&str) -> bool + Send + Sync + 'static {
     move |text| validator.is_valid(&text.into())
 }
 
-/// The text leaves the value out, because a long one would crowd out the reason.
+/// The text leaves the value out, because a long one would crowd out the reason. It has one line,
+/// even if a property's name has several.
 fn describe(fault: ValidationError<'_>) -> String {
-    format!("at '{}': {}", fault.instance_path(), fault.masked_with("the value"))
+    let text = format!("at '{}': {}", fault.instance_path(), fault.masked_with("the value"));
+    text.replace(char::is_control, " ")
 }
 
 fn unsupported(error: impl std::fmt::Display) -> InvalidInput {

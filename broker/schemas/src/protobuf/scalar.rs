@@ -20,7 +20,8 @@ const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
 const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
 const BASE64_FOR_URLS: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, LENIENT);
 
-/// Its private methods return `None` if the value does not fit the field.
+/// Appends one value to `out`. A method that returns `None` has found that the value does not fit
+/// the field.
 pub(super) struct ScalarWriter<'a> {
     pub field: &'a FieldLayout,
     pub out: &'a mut Vec<u8>,
